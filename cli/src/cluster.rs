@@ -4,7 +4,7 @@ use crate::{
     api::{Api, Exit, Failure, print_json},
     group_list,
     output::{bytes, count, duration, print, ranges, table, time},
-    text::printable,
+    text::{printable, suggest},
 };
 use baton_api_types::{ClusterProblem, ClusterView, NodeView, ShardView, Usage};
 use serde::Deserialize;
@@ -145,6 +145,9 @@ fn spare_text(cluster: &ClusterView) -> String {
         _ if cluster.nodes.iter().any(|n| n.stall.is_some()) => {
             "Another node can fail: NO. Repair the stalled nodes.".into()
         }
+        _ if cluster.nodes.iter().any(|n| !n.voter) => {
+            "Another node can fail: NO. Some nodes have no vote yet.".into()
+        }
         _ if cluster.nodes.len() < 3 => format!(
             "Another node can fail: NO. The cluster has {}, and it takes three to tolerate a \
              failure: run `baton node add`.",
@@ -205,7 +208,20 @@ pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
             n.node_id
         )
     });
-    divergence.into_iter().chain(stall).chain(sickness).chain(clock).chain(principals)
+    let joining = (!n.voter && n.alive && !n.draining).then(|| {
+        format!(
+            "Node {} has no vote yet. If {} or `baton node replace` was interrupted, run it again.",
+            n.node_id,
+            suggest("node add", &[&n.peer])
+        )
+    });
+    divergence
+        .into_iter()
+        .chain(stall)
+        .chain(sickness)
+        .chain(clock)
+        .chain(principals)
+        .chain(joining)
 }
 
 /// What keeps groups from working outside Baton.
@@ -363,6 +379,15 @@ mod tests {
         assert_eq!(exit(&cluster([true; 3])), Exit::Success);
         assert_eq!(exit(&cluster([true, true, false])), Exit::Unhealthy);
         assert_eq!(exit(&cluster([true, false, false])), Exit::NoQuorum);
+    }
+
+    #[test]
+    fn an_interrupted_addition_must_be_repeated() {
+        let mut c = ClusterView { spare_nodes: Some(0), ..cluster([true; 3]) };
+        c.nodes[2].voter = false;
+        c.nodes[2].peer = "n3:7700".into();
+        let text = describe(&c);
+        assert!(text.contains("`baton node add n3:7700`") && !text.contains("wait"), "{text}");
     }
 
     #[test]

@@ -10,10 +10,12 @@ use crate::{
     group_delete,
     group_list::{Filter, list, path, word},
     history::read_listed,
-    key_details, lag, load, offsets,
+    key_details, lag, load,
+    member_table::member_table,
+    offsets,
     output::{
-        add_partition, count, duration, key_names, partition_names, partition_noun, partitions,
-        print, print_json_line, print_note, print_raw, table, time, time_of_day,
+        add_partition, count, duration, key_names, partition_names, partition_noun, print,
+        print_json_line, print_note, print_raw, table, time,
     },
     plan, rebalances,
     report::done,
@@ -22,16 +24,12 @@ use crate::{
     warm, why,
 };
 use baton_api_types::{
-    AssignmentResponse, GroupLagView, GroupLoad, GroupType, GroupView, HistoryRecord,
-    HistoryResponse, KEYS_TOPIC, LoadUnit, MemberLag, MemberLoad, MemberView, OffsetsResponse,
-    OwnerState, OwnerView, PauseRequest, SubtopologyView, TopicPartitions,
+    AssignmentResponse, ClusterView, GroupLagView, GroupType, GroupView, HistoryRecord,
+    HistoryResponse, OffsetsResponse, OwnerState, OwnerView, PauseRequest, SubtopologyView,
 };
 use baton_client::http::Method;
 use serde_json::{Value, json};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 const BEYOND_LIMIT: &str = "the history is incomplete: older changes are beyond its limit";
 /// Time between two reads of `baton group watch`.
@@ -204,14 +202,19 @@ fn describe(api: &Api, group: &str) -> Result<Exit, Failure> {
     let all: AssignmentResponse = api.get(&path(group, "/assignment"))?;
     let load = load::read(api, &g);
     let silent = why::silent_members(&g);
-    let works = |p: &&OwnerView| {
-        p.state == OwnerState::Assigned && !p.owner.as_deref().is_some_and(|o| silent.contains(o))
+    let is_owned =
+        |p: &&OwnerView| matches!(p.state, OwnerState::Assigned | OwnerState::PendingRevocation);
+    let owners = || all.partitions.iter().filter(is_owned).filter_map(|p| p.owner.as_deref());
+    let stalled = match owners().filter(|owner| silent.contains(*owner)).count() {
+        0 => String::new(),
+        stalled => format!(", {stalled} stalled"),
     };
-    let owned = all.partitions.iter().filter(works).count();
     let total = lag.iter().flat_map(|l| &l.total).map(|t| format!("   lag: {}", lag::total(t)));
     let noun = partition_noun(all.partitions.iter().map(|p| p.topic.as_str()));
     let noun = if g.streams.is_some() { "task" } else { noun };
-    print(&(summary(&g, owned, &count(all.partitions.len(), noun)) + &total.collect::<String>()));
+    let owned =
+        format!("{} of {} owned{stalled}", owners().count(), count(all.partitions.len(), noun));
+    print(&(summary(&g, owned) + &total.collect::<String>()));
     if !g.members.is_empty() {
         print(&member_table(&g, noun, lag.as_ref(), load.as_ref()));
     }
@@ -259,7 +262,7 @@ fn subtopology_row(s: &SubtopologyView) -> Vec<String> {
     ]
 }
 
-fn summary(g: &GroupView, owned: usize, total: &str) -> String {
+fn summary(g: &GroupView, owned: String) -> String {
     let epoch = match g.kind {
         GroupType::Consumer => format!("epoch {}", g.group_epoch),
         GroupType::Classic => format!("generation {}", g.generation.unwrap_or_default()),
@@ -268,83 +271,11 @@ fn summary(g: &GroupView, owned: usize, total: &str) -> String {
         g.group.clone(),
         word(g.state),
         count(g.members.len(), "member"),
-        format!("{owned} of {total} owned"),
+        owned,
         epoch,
         printable(g.protocol.as_ref().unwrap_or(&g.assignor)),
     ]
     .join("   ")
-}
-
-fn member_table(
-    g: &GroupView,
-    noun: &str,
-    lag: Option<&GroupLagView>,
-    load: Option<&GroupLoad>,
-) -> String {
-    let lags: BTreeMap<_, _> =
-        lag.iter().flat_map(|l| &l.members).map(|m| (&m.member_id, m)).collect();
-    let loads: BTreeMap<_, _> =
-        load.iter().flat_map(|l| &l.members).map(|m| (&m.member_id, m)).collect();
-    let unit = load.and_then(|l| l.unit);
-    let row = |m: &MemberView| {
-        member_row(m, lags.get(&m.member_id).copied(), loads.get(&m.member_id).copied().zip(unit))
-    };
-    let rows: Vec<Vec<String>> = g.members.iter().map(row).collect();
-    let header = [
-        "MEMBER",
-        "INSTANCE",
-        "CLIENT",
-        "HOST",
-        "ADDRESS",
-        "JOINED",
-        "LAST HEARTBEAT",
-        "LAG",
-        "LOAD",
-        "SHARE",
-        "SUBSCRIBES",
-        &format!("{}S", noun.to_uppercase()),
-        "MAX",
-        "PREPARING",
-        "STANDBY",
-        "REVOKING",
-    ];
-    table(&header, &rows)
-}
-
-fn member_row(
-    m: &MemberView,
-    lag: Option<&MemberLag>,
-    load: Option<(&MemberLoad, LoadUnit)>,
-) -> Vec<String> {
-    let unless_empty = |all: &[TopicPartitions]| match all.is_empty() {
-        true => String::new(),
-        false => partitions(all),
-    };
-    let regex = m.subscribed_regex.iter().map(|regex| format!("/{regex}/"));
-    let name = |topic: &String| if topic == KEYS_TOPIC { "(keys)".into() } else { topic.clone() };
-    let all: Vec<String> = m.subscribed_topics.iter().map(name).chain(regex).collect();
-    let subscribes = match all.len() {
-        0..=3 => all.join(", "),
-        more => format!("{} and {} more", all[..2].join(", "), more - 2),
-    };
-    vec![
-        m.member_id.clone(),
-        m.instance_id.clone().unwrap_or_default(),
-        m.client_id.clone().unwrap_or_default(),
-        m.host.clone().unwrap_or_default(),
-        m.address.clone().unwrap_or_default(),
-        m.joined_at_ms.map(time_of_day).unwrap_or_default(),
-        format!("{} ago", duration(m.since_heartbeat_ms)),
-        lag.map(|l| lag::amount(l.lag, l.unknown_partitions)).unwrap_or_default(),
-        load.map(|(l, unit)| load::amount(l.load, unit)).unwrap_or_default(),
-        load.map(|(l, _)| format!("{:.2}", l.share)).unwrap_or_default(),
-        subscribes,
-        partitions(&m.assigned),
-        m.max_partitions.map(|n| n.to_string()).unwrap_or_default(),
-        unless_empty(&warm::by_topic(warm::upcoming(m, false))),
-        unless_empty(&[m.standby.clone(), warm::by_topic(warm::upcoming(m, true))].concat()),
-        unless_empty(&m.pending_revocation),
-    ]
 }
 
 fn history(api: &Api, group: &str, focus: &Focus, full: bool) -> Result<Exit, Failure> {
@@ -413,6 +344,13 @@ fn past(api: &Api, group: &str, period_ms: u64, focus: &Focus) -> Result<Exit, F
     if found.truncated && found.records.first().is_none_or(|r| r.at_ms > from_ms) {
         print_note(BEYOND_LIMIT);
     }
+    // No outage has affected the group before it existed.
+    let created_ms = found.records.first().filter(|_| !found.truncated).map_or(0, |r| r.at_ms);
+    // The history is useful even if this read fails.
+    let nodes = api.get::<ClusterView>("/v1/cluster").map(|c| c.nodes).unwrap_or_default();
+    if let Some(note) = rebalances::unknown_outages(&nodes, from_ms.max(created_ms), now_ms()) {
+        print_note(&note);
+    }
     let mut all = rebalances::of(&found.records);
     let subject = focus.partition_name().or(focus.member.as_ref());
     if subject.is_some() {
@@ -444,7 +382,7 @@ fn past(api: &Api, group: &str, period_ms: u64, focus: &Focus) -> Result<Exit, F
     if all.is_empty() {
         let about =
             subject.map(|name| format!(" that mentions {}", printable(name))).unwrap_or_default();
-        print(&format!("{group} had no rebalance{about} and no outage in this period"));
+        print(&format!("{group} had no rebalance{about} and no known outage in this period"));
     }
     all.iter().rev().for_each(|r| print(&printable(&r.to_string())));
     Ok(Exit::Success)

@@ -22,6 +22,7 @@ mod keys;
 mod lag;
 mod load;
 mod member;
+mod member_table;
 mod node;
 mod offsets;
 mod output;
@@ -41,6 +42,7 @@ mod words;
 
 pub use api::{Api, Connection, Exit, Failure, Format, Security};
 pub use backup::{Options as BackupOptions, warn_of_deleted_topics};
+pub use group_config::period;
 pub use output::{print, print_error, print_note, print_raw};
 pub use report::Output;
 

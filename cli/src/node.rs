@@ -217,9 +217,20 @@ fn start_line(cluster: &ClusterView, id: u64, peer: &str, replaces: Option<u64>)
         "baton serve --node-id {id} --join --peers {} --shards {shards} --http {} \\\n    \
          --data DIR --secret-file FILE{}",
         shell_word(&peers.join(",")),
-        shell_word(&format!("{host}:7600")),
+        shell_word(&http_address(cluster, peer, host, replaces)),
         new_node_options(cluster, id, host)
     )
+}
+
+/// The first address from port 7600 on that no remaining node uses.
+fn http_address(cluster: &ClusterView, peer: &str, host: &str, replaces: Option<u64>) -> String {
+    let is_taken = |address: &String| {
+        // A node that is being replaced keeps its port while it runs.
+        let mut others = cluster.nodes.iter().filter(|n| n.alive || Some(n.node_id) != replaces);
+        address == peer || others.any(|n| n.http.as_ref() == Some(address) || n.peer == *address)
+    };
+    let mut addresses = (7600..=u16::MAX).map(|port| format!("{host}:{port}"));
+    addresses.find(|address| !is_taken(address)).unwrap_or_default()
 }
 
 /// The options of the other nodes. The new node is added to the Kafka addresses of all nodes.
@@ -322,6 +333,14 @@ mod tests {
         assert_eq!(added_before(&cluster, "n3:7700", Some(3)), Some(4));
         cluster.nodes[1].voter = true;
         assert_eq!(added_before(&cluster, "n3:7700", Some(4)), None, "its disk is lost too");
+    }
+
+    #[test]
+    fn the_start_line_avoids_the_ports_of_other_nodes() {
+        let node = NodeView { node_id: 1, http: Some("n1:7600".into()), ..NodeView::default() };
+        let cluster = ClusterView { nodes: vec![node], ..ClusterView::default() };
+        assert!(start_line(&cluster, 2, "n1:7701", None).contains("--http n1:7601"));
+        assert!(start_line(&cluster, 2, "n1:7701", Some(1)).contains("--http n1:7600"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! partitions had no owner.
 
 use crate::output::{count, duration, partition_noun, time};
-use baton_api_types::{HistoryRecord, Outage};
+use baton_api_types::{HistoryRecord, NodeView, Outage};
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt, mem::take};
 
@@ -114,6 +114,22 @@ pub fn outage(o: &Outage) -> Rebalance {
     }
 }
 
+/// Names the nodes that cannot know all outages since `from_ms`.
+pub fn unknown_outages(nodes: &[NodeView], from_ms: u64, now_ms: u64) -> Option<String> {
+    let start = |node: &NodeView| {
+        let started_ms = now_ms.saturating_sub(node.uptime_ms?);
+        (started_ms > from_ms).then(|| format!("node {} at {}", node.node_id, time(started_ms)))
+    };
+    let starts: Vec<String> = nodes.iter().filter_map(start).collect();
+    (!starts.is_empty()).then(|| {
+        format!(
+            "outages may be missing or longer than shown, because a node knows only those since \
+             it started: {}",
+            starts.join(", ")
+        )
+    })
+}
+
 /// A member announces its leave with the time that it may still need, which is rarely of interest.
 fn cause(r: &HistoryRecord) -> String {
     match &r.member_id {
@@ -127,6 +143,8 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
     let (mut all, mut current) = (Vec::new(), None::<Rebalance>);
     let (mut owners, mut is_sequel) = (Owners::default(), false);
     for r in records {
+        // A rejoin in a stable group raises no epoch, so no `stable` record follows its moves.
+        all.extend(current.take_if(|c| c.took_ms.is_some() && r.kind != "moved"));
         if current.is_none() && SEQUELS.contains(&r.kind.as_str()) {
             current = all.pop().map(|last| Rebalance { took_ms: None, ..last });
             is_sequel = current.is_some();
@@ -138,7 +156,12 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
             c.by_load += r.planned.len();
         }
         if !COURSE.contains(&r.kind.as_str()) {
-            let new = || Rebalance { at_ms: r.at_ms, since_ms: r.at_ms, ..Rebalance::default() };
+            let new = || Rebalance {
+                at_ms: r.at_ms,
+                since_ms: r.at_ms,
+                took_ms: (r.kind == "rejoined").then_some(0),
+                ..Rebalance::default()
+            };
             current.get_or_insert_with(new).causes.push(cause(r));
         }
         if let Some(member) = r.removed_member() {
@@ -155,6 +178,7 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
                 && let Some(c) = &mut current
             {
                 c.moved += 1;
+                c.took_ms = c.took_ms.map(|_| r.at_ms.saturating_sub(c.at_ms));
                 c.noun = Some(partition_noun([m.topic.as_str()]));
                 let stopped_at =
                     stopped_at.unwrap_or(r.at_ms).max(owners.resumed_at(m.key.as_deref()));
@@ -350,6 +374,27 @@ mod tests {
         records.iter_mut().flat_map(|r| &mut r.moved).for_each(|m| m.key = Some("acme".into()));
         let last = of(&records).pop().expect("a rebalance");
         assert_eq!((last.since_ms, last.longest_pause_ms), (9_000, 20));
+    }
+
+    #[test]
+    fn a_rejoin_in_a_stable_group_is_complete() {
+        let records = [
+            record(1_000, "rejoined", &[]),
+            record(1_005, "moved", &[(Some("a"), Some("a"))]),
+            record(9_000, "joined", &[]),
+            record(9_010, "rejoined", &[]),
+        ];
+        let times = |records| Vec::from_iter(of(records).iter().map(|r| (r.at_ms, r.took_ms)));
+        assert_eq!(times(&records[..2]), [(1_000, Some(5))]);
+        assert_eq!(times(&records), [(1_000, Some(5)), (9_000, None)]);
+    }
+
+    #[test]
+    fn a_restarted_node_does_not_know_earlier_outages() {
+        let nodes = [NodeView { node_id: 2, uptime_ms: Some(4_000), ..NodeView::default() }];
+        let text = unknown_outages(&nodes, 1_000, 9_000).expect("it started at 5,000");
+        assert!(text.ends_with(&format!("node 2 at {}", time(5_000))), "{text}");
+        assert_eq!(unknown_outages(&nodes, 6_000, 9_000), None);
     }
 
     #[test]

@@ -26,8 +26,8 @@ pub async fn wait_for_notice(servers: &[String], credentials: &Credentials) -> S
         if let Some(mut reasons) = reasons {
             reasons.sort();
             return format!(
-                "cannot reach a cluster, still trying ({}). Check --servers or BATON_SERVERS, or \
-                 start a local cluster with `baton dev`",
+                "cannot reach a cluster, still trying ({}). List the addresses of all nodes in \
+                 --servers or BATON_SERVERS, or start a local cluster with `baton dev`",
                 printable(&reasons.join("; "))
             );
         }

@@ -236,7 +236,7 @@ const CLIENT_LAYERS: Layers = &[
     &["admin", "event", "meter", "upcoming"],
     &["offsets"],
     &["guard"],
-    &["service"],
+    &["service", "testing"],
     &["context", "load"],
     &["callbacks", "heartbeat"],
     &["driver", "preparations"],
@@ -258,7 +258,7 @@ const CLI_LAYERS: Layers = &[
     &["focus", "given_up", "group_config", "group_delete"],
     &["load"],
     &["backup", "cluster", "drain", "keys", "offsets", "plan", "topic", "upgrade", "why"],
-    &["dead"],
+    &["dead", "member_table"],
     &["group", "health", "member", "node"],
 ];
 
