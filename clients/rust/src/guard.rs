@@ -1,6 +1,7 @@
 //! Guards: a worker checks its guard before each use of a partition. All guards of a member share
 //! one table, which the driver updates.
 
+mod detached;
 mod requests;
 mod stalls;
 mod table;
@@ -17,6 +18,7 @@ use crate::{
     partition::{Granted, Partition},
 };
 use baton_api_types::CommittedOffset;
+use detached::MemoryOffset;
 use requests::Requests;
 use stalls::Stalls;
 use std::{
@@ -143,10 +145,29 @@ struct Lease {
     /// Tells the driver that a partition has finished loading, or has begun to fail.
     stall_notify: Notify,
     /// The wrapper lets programs use a guard inside `catch_unwind`.
-    offsets: AssertUnwindSafe<Arc<Offsets>>,
+    offsets: AssertUnwindSafe<OffsetStore>,
+}
+
+#[derive(Debug)]
+enum OffsetStore {
+    Cluster(Arc<Offsets>),
+    Memory(MemoryOffset),
 }
 
 impl Lease {
+    fn new(group: &str, fences: bool, offsets: OffsetStore) -> Lease {
+        Lease {
+            group: group.into(),
+            process: std::process::id(),
+            deadline: AtomicU64::new(0),
+            fences,
+            has_lapsed: AtomicBool::new(false),
+            metering: Metering::default(),
+            stalls: Mutex::default(),
+            stall_notify: Notify::new(),
+            offsets: AssertUnwindSafe(offsets),
+        }
+    }
     fn stalls(&self) -> MutexGuard<'_, Stalls> {
         self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -310,15 +331,24 @@ impl Guard {
     /// Commits an offset under this grant's fencing token, and retries until `limit`. If the server
     /// rejects it, [`Error::code`] says why.
     pub async fn commit(&self, offset: i64, limit: Duration) -> Result<(), Error> {
-        self.lease.offsets.commit_one(self.offset(offset), &self.to_string(), limit).await
+        match &*self.lease.offsets {
+            OffsetStore::Cluster(offsets) => {
+                offsets.commit_one(self.offset(offset), &self.to_string(), limit).await
+            }
+            OffsetStore::Memory(memory) => memory.commit(self, offset),
+        }
     }
     /// The committed offset of the partition, with its metadata. Retries until `limit`.
     pub async fn committed(&self, limit: Duration) -> Result<Option<CommittedOffset>, Error> {
+        let offsets = match &*self.lease.offsets {
+            OffsetStore::Cluster(offsets) => offsets,
+            OffsetStore::Memory(memory) => return Ok(memory.fetch(self)),
+        };
         if let Some(key) = self.key() {
-            return Ok(self.lease.offsets.fetch_key(key, limit).await?.pop());
+            return Ok(offsets.fetch_key(key, limit).await?.pop());
         }
         let Partition { topic, partition } = &self.partition;
-        Ok(self.lease.offsets.fetch(Some(topic), Some(*partition), limit).await?.pop())
+        Ok(offsets.fetch(Some(topic), Some(*partition), limit).await?.pop())
     }
     /// The name of the partition in a fence. It contains the group, because each group has its own
     /// fencing tokens. A key is `group/@name`, with `%` and `/` in the name percent-encoded.

@@ -51,6 +51,7 @@ mod run;
 mod service;
 #[cfg(all(unix, not(madsim)))]
 mod signals;
+pub mod testing;
 mod upcoming;
 pub mod work;
 

@@ -99,14 +99,7 @@ impl Offsets {
         let result = self.commit(std::slice::from_ref(&offset), limit).await?.pop();
         let result = result.ok_or_else(|| Error::Unreadable("it has no result".into()))?;
         let Some(code) = result.code else { return Ok(()) };
-        Err(Error::Refused(Box::new(Problem {
-            kind: format!("urn:baton:problem:{}", code.to_ascii_lowercase().replace('_', "-")),
-            title: "The offset was not committed".into(),
-            detail: format!("offset {} of {name} was rejected with {code}", offset.offset),
-            action: "Check the offset, and that the member still owns the partition".into(),
-            code,
-            ..Problem::new(code::INVALID_FIELD, "")
-        })))
+        Err(rejection(code, offset.offset, name))
     }
 
     pub async fn fetch(
@@ -138,4 +131,16 @@ impl Offsets {
         let reply = self.http.call(Method::GET, path, None, limit).await?;
         Ok(read::<OffsetsResponse>(&reply)?.offsets)
     }
+}
+
+/// The error for a commit of the partition `name` that was rejected with `code`.
+pub(crate) fn rejection(code: String, offset: i64, name: &str) -> Error {
+    Error::Refused(Box::new(Problem {
+        kind: format!("urn:baton:problem:{}", code.to_ascii_lowercase().replace('_', "-")),
+        title: "The offset was not committed".into(),
+        detail: format!("offset {offset} of {name} was rejected with {code}"),
+        action: "Check the offset, and that the member still owns the partition".into(),
+        code,
+        ..Problem::new(code::INVALID_FIELD, "")
+    }))
 }

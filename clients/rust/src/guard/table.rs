@@ -1,6 +1,6 @@
 //! The table behind the guards of a member.
 
-use super::{Cell, Guard, Lease, Stalls};
+use super::{Cell, Guard, Lease, OffsetStore, Stalls};
 use crate::{
     clock::Nanos,
     keys::KeyNames,
@@ -10,13 +10,11 @@ use crate::{
 };
 use std::{
     collections::BTreeMap,
-    panic::AssertUnwindSafe,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+        atomic::{AtomicBool, Ordering::SeqCst},
     },
 };
-use tokio::sync::Notify;
 
 /// The grants of a member.
 pub(crate) struct Table {
@@ -29,17 +27,7 @@ pub(crate) struct Table {
 
 impl Table {
     pub fn new(group: &str, fences: bool, offsets: Arc<Offsets>) -> Table {
-        let lease = Lease {
-            group: group.into(),
-            process: std::process::id(),
-            deadline: AtomicU64::new(0),
-            fences,
-            has_lapsed: AtomicBool::new(false),
-            metering: Metering::default(),
-            stalls: Mutex::default(),
-            stall_notify: Notify::new(),
-            offsets: AssertUnwindSafe(offsets),
-        };
+        let lease = Lease::new(group, fences, OffsetStore::Cluster(offsets));
         Table {
             lease: Arc::new(lease),
             closed: AtomicBool::new(false),
