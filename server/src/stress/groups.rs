@@ -4,7 +4,7 @@ use super::Options;
 use crate::demo;
 use anyhow::{Context, Result, bail};
 use baton_api_types::{ClusterView, KeysPatch, NewKey, OffsetsResponse};
-use baton_cli::{Api, Exit, Failure, Security, print_error, text::shell_word};
+use baton_cli::{Api, Exit, Failure, Security, print_error, print_note, text::shell_word};
 use baton_client::http::{Method, escape};
 use baton_coordinator::shard::shard_of;
 use serde_json::Value;
@@ -92,6 +92,10 @@ impl Groups {
         while !remaining.is_empty() && Instant::now() < end {
             let name = remaining.remove(0);
             if let Err(failure) = delete_group(&self.api, &name) {
+                if reason.is_empty() {
+                    let limit = 3 * self.session.as_secs();
+                    print_note(&format!("waiting up to {limit} s until the groups can be deleted"));
+                }
                 reason = failure.message;
                 remaining.push(name);
                 thread::sleep(Duration::from_millis(250));

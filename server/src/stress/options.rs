@@ -1,6 +1,5 @@
 //! The command line of `baton stress`, and the limits of a run.
 
-use crate::settings::{self, Unit};
 use baton_cli::{Failure, Format, Output, Security, servers, text::shell_word};
 use clap::value_parser;
 use std::{path::PathBuf, time::Duration};
@@ -64,9 +63,8 @@ pub struct Options {
 }
 
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    let has_unit = text.ends_with(char::is_alphabetic);
-    let ms = settings::number(Unit::Milliseconds, 1_000..=86_400_000)(text).ok();
-    let duration = ms.filter(|_| has_unit).map(Duration::from_millis);
+    let ms = baton_cli::period(text).ok().filter(|ms| (1_000..=86_400_000).contains(ms));
+    let duration = ms.map(Duration::from_millis);
     duration.ok_or("expected a duration such as 90s or 10m, from 1s to 24h")
 }
 

@@ -108,6 +108,9 @@ pub fn overview(t: &Timeline, focus: Option<&Focus>, colours: &Colours, from: Ms
         }
         for s in t.spans.iter().filter(|s| s.row == *name) {
             bar(&mut out, s, axis.x(s.from), axis.x(s.to), y + 1.0, row - 2.0, colours);
+            if row >= 12.0 {
+                name_owner(&mut out, s, &axis, y + row / 2.0 + 3.0);
+            }
         }
     }
     faults(&mut out, t, &axis, top, bottom);
@@ -123,6 +126,16 @@ pub fn overview(t: &Timeline, focus: Option<&Focus>, colours: &Colours, from: Ms
         );
     }
     svg(bottom + 20.0, &out)
+}
+
+/// Writes the member's name into its bar, if it fits.
+fn name_owner(out: &mut String, span: &Span, axis: &Axis, y: f64) {
+    let name = log_lines::short(&span.who);
+    let x = axis.x(span.from) + 3.0;
+    if x + name.chars().count() as f64 * 7.0 < axis.x(span.to) {
+        let name = escape(name);
+        push_fmt(out, format_args!("<text class='owner' x='{x:.1}' y='{y:.1}'>{name}</text>"));
+    }
 }
 
 /// The faults above the rows, with labels where there is room.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 const STYLE: &str = "body{font:14px/1.4 system-ui,sans-serif;margin:16px 20px;color:#1c2733;max-width:1460px}h1{font-size:20px;margin:0 0 8px}h2{font-size:15px;margin:14px 0 4px}\
 .verdict{border-left:6px solid #d21f1f;background:#fdeeee;padding:8px 14px;margin:0 0 8px}.verdict.fine{border-color:#2b9348;background:#eef8f0}.verdict b{color:#b01010}.fine b{color:#1e6b34}\
-.verdict.open{border-color:#c98a00;background:#fff8e6}.open b{color:#7a5400}\
+.verdict.open{border-color:#c98a00;background:#fff8e6}.open b{color:#7a5400}svg .owner{font-size:9px;pointer-events:none}\
 code{background:#f0f2f5;padding:1px 5px;border-radius:3px;font-size:13px}.two-panes{display:grid;grid-template-columns:minmax(0,1fr) 420px;gap:22px}\
 .legend{font-size:12px;color:#445;margin:6px 0}.legend span{white-space:nowrap;margin-right:12px}.swatch{display:inline-block;width:22px;height:11px;border-radius:2px;vertical-align:-1px;margin-right:4px}\
 .dot{display:inline-block;width:12px;height:12px;border-radius:6px;vertical-align:-2px;margin-right:4px}\
