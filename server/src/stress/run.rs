@@ -27,6 +27,9 @@ use std::{
 const TICK: Duration = Duration::from_millis(50);
 /// How long a wait lasts if the nodes do not stay ready. A machine can reboot in this time.
 const PATIENCE: Duration = Duration::from_secs(180);
+/// If most keys need this long to fetch and commit, many requests time out, and a key can stay idle
+/// by chance.
+const OVERLOADED: Duration = Duration::from_secs(1);
 
 pub struct Run<'a> {
     options: &'a Options,
@@ -147,6 +150,13 @@ impl<'a> Run<'a> {
             self.check_patience(began)?;
             // Counting ticks leaves out the time in which this process was suspended.
             ready_for = self.monitor.problem.as_ref().map_or(ready_for + TICK, |_| Duration::ZERO);
+        }
+        let usual = self.workers.usual_commit_time();
+        if usual > OVERLOADED {
+            bail!(
+                "the cluster or this machine is too slow to judge: most keys take {usual:.1?} to \
+                 read and commit; lower --keys and --rate"
+            );
         }
         Ok(false)
     }

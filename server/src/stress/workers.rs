@@ -24,6 +24,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct Commit {
     pub token: u64,
     pub began: u64,
+    /// Including the fetch before it.
+    pub took: Duration,
 }
 
 pub struct Worker {
@@ -57,9 +59,11 @@ impl Worker {
                 WorkerRecord::Fenced { member, .. } => {
                     self.keys.retain(|key, _| key.split('/').next() != member.split('/').next());
                 }
-                WorkerRecord::Acked { partition, token, offset, .. } => {
+                WorkerRecord::Acked { at, partition, token, offset, .. } => {
                     let newest = commits.entry(partition.clone()).or_default();
-                    *newest = Commit { token: *token, began: *offset as u64 }.max(*newest);
+                    let began = *offset as u64;
+                    let took = Duration::from_nanos(at.saturating_sub(began));
+                    *newest = Commit { token: *token, began, took }.max(*newest);
                 }
                 _ => {}
             }
@@ -90,6 +94,13 @@ impl Workers {
     /// The time of the records, in ns.
     pub fn now(&self) -> u64 {
         clock::now() - self.workload.origin
+    }
+
+    /// The median time of the keys' newest commits.
+    pub fn usual_commit_time(&self) -> Duration {
+        let mut times: Vec<Duration> = self.commits.values().map(|commit| commit.took).collect();
+        times.sort_unstable();
+        times.get(times.len() / 2).copied().unwrap_or_default()
     }
 
     /// Starts a worker at the next position.
