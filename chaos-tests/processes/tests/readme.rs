@@ -65,7 +65,7 @@ fn every_command_of_the_readme_works() {
     if command("curl").arg("--version").output().is_err() {
         return skip("the README's commands need curl").expect("skips are allowed");
     }
-    let [dev, add_keys, work, query, kill, add_key, query_again] =
+    let [dev, export, add_keys, work, export_again, query, kill, add_key, query_again] =
         commands().try_into().expect("every command is tested");
     let [shown_nodes, shown_work, shown_before, shown_after] =
         blocks("text").try_into().expect("every output is compared");
@@ -77,11 +77,14 @@ fn every_command_of_the_readme_works() {
     let nodes = cluster.process.printed().replace(&*dir.to_string_lossy(), ".");
     assert_shown(&shown_nodes, &nodes);
 
-    // By default, a command knows only the first node.
+    let all = &cluster.http.join(",");
+    for line in [export, export_again] {
+        assert_shown(&line, &format!("export BATON_SERVERS={all}"));
+    }
     let first = &cluster.http[0];
-    run(&add_keys, first);
+    run(&add_keys, all);
     let mut worker =
-        Process::start(shell(&work).env("BATON_SERVERS", first), &dir.join("worker.log"));
+        Process::start(shell(&work).env("BATON_SERVERS", all), &dir.join("worker.log"));
     for line in shown_work.lines() {
         worker.wait_for_line(line, LIMIT);
     }
@@ -91,7 +94,7 @@ fn every_command_of_the_readme_works() {
     let leader = word_after(&before, "x-baton-leader:");
     let pid = word_after(&nodes, &format!("{leader}  pid"));
     run(&kill.replace("PID", pid), first);
-    run(&add_key, first);
+    run(&add_key, all);
     let other = cluster.http.iter().rfind(|node| *node != leader).expect("three nodes");
     let after = run(&query_again, other);
     assert_shown(&shown_after, &after);
