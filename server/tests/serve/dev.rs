@@ -103,3 +103,17 @@ fn kafka_ports_are_picked_unless_they_are_given() {
         }
     }
 }
+
+#[test]
+fn a_cluster_starts_as_long_as_a_quorum_can() {
+    let dir = TempDir::new("dev-failed-node");
+    let damage = |id: u64| fs::write(dir.join(format!("node-{id}/node.json")), "damaged").unwrap();
+    DevCluster::start(&dir, &[]).process.stop();
+    damage(1);
+    let mut cluster = DevCluster::start(&dir, &[]);
+    assert!(cluster.process.printed().contains("node 1 stays down"));
+    declare(&cluster.http[1], "t");
+    cluster.process.stop();
+    damage(2);
+    assert!(!DevCluster::spawn(&dir, &[]).wait().success());
+}

@@ -3,10 +3,13 @@
 mod commands;
 mod dev;
 mod files;
+mod forming;
 mod run;
+mod stress;
 mod suspend;
 mod teams;
 mod text;
+mod walkthrough;
 
 use baton_client::{
     Credentials,

@@ -1,0 +1,44 @@
+//! `baton stress` cleans up after itself. Complete runs take too long, and are part of the soak.
+
+use super::*;
+
+fn start(dir: &Dir, args: &[&str], env: &[(&str, &str)]) -> Process {
+    let mut command = dir.baton(&["stress", "--workers=2", "--rate=5", "--dir=runs"], env);
+    Process::start(command.args(args), &dir.0.join("stress.log"))
+}
+
+fn groups(http: &str) -> Vec<Value> {
+    let list = output(&mut launcher::baton(&["group", "list", "-ojson", "--servers", http]));
+    serde_json::from_slice(&list.stdout).unwrap()
+}
+
+#[test]
+fn the_environment_does_not_select_a_cluster() {
+    let dir = Dir::new("stress-temporary");
+    let (_node, http) = Node::single(&dir);
+    let env = [("BATON_SERVERS", &*http), ("BATON_TOKEN_FILE", "missing"), ("BATON_CA", "missing")];
+    let mut stress = start(&dir, &["--keys=2", "--html=run.html"], &env);
+    let servers = stress.wait_for_line("temporary cluster at ", PATIENCE);
+    stress.wait_for_line("freeze worker", PATIENCE);
+    assert!(!servers.contains(&http) && groups(&http).is_empty());
+    assert_eq!(stress.stop().code(), Some(1));
+    assert!(stress.printed().ends_with("verdict: inconclusive\n"), "{}", stress.printed());
+    let page = fs::read_to_string(dir.path("run.html")).unwrap();
+    for part in ["Inconclusive", "kill worker", "g0/key-1"] {
+        assert!(page.contains(part), "{part}: {page}");
+    }
+}
+
+#[test]
+fn ctrl_c_deletes_only_the_groups_of_the_run() {
+    let dir = Dir::new("stress-own");
+    let (_node, http) = Node::single(&dir);
+    assert!(dir.run(&["keys", "add", "stress-mine", "acme", "--servers", &http], &[]).0);
+    let mut stress = start(&dir, &["--servers", &http, "--fault", "touch injected"], &[]);
+    eventually("the run has a group", || groups(&http).len() == 2);
+    stress.signal(libc::SIGINT);
+    assert_eq!(stress.wait().code(), Some(1), "{}", stress.printed());
+    let remaining = groups(&http);
+    assert_eq!(Vec::from_iter(remaining.iter().map(|group| &group["group"])), ["stress-mine"]);
+    assert!(!dir.0.join("injected").exists());
+}
