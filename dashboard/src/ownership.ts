@@ -175,6 +175,8 @@ export function buildEpisodes(records: HistoryRecord[], lanes: Lane[], now: numb
   const all: Episode[] = [];
   let current: Episode | null = null;
   for (const r of records) {
+    // A rejoin in a stable group raises no epoch, so no `stable` record follows its moves.
+    if (current?.done && r.kind !== 'moved') current = null;
     if (!current) {
       current = {
         at: r.at_ms,
@@ -187,7 +189,7 @@ export function buildEpisodes(records: HistoryRecord[], lanes: Lane[], now: numb
         pause: 0,
         stalled: 0,
         took: null,
-        done: false,
+        done: r.kind === 'rejoined',
       };
       all.push(current);
     }

@@ -24,6 +24,7 @@ import type {
   GroupSummary,
   GroupView,
   HistoryResponse,
+  Outage,
   OwnerView,
 } from './types.ts';
 
@@ -38,6 +39,8 @@ export interface Route {
 export interface GroupDetail extends Snapshot {
   /** Value of `since` for the next records. */
   next: number;
+  /** Those that the responding node has seen since its start. */
+  outages: Outage[];
   /** The setting `consumer.assignor`. */
   chosenAssignor: string | undefined;
 }
@@ -140,6 +143,7 @@ async function loadDetail(group: string, meter?: Meter, before = detail.value): 
     sessionMs: config.sessionMs,
     chosenAssignor: config.chosenAssignor,
     next: history.next,
+    outages: history.outages ?? [],
     readAt: nodeTime(),
     records: changed ? records.slice(-RECORDS_MAX) : before.records,
     isTruncated: !!(before?.isTruncated ?? history.truncated) || records.length > RECORDS_MAX,

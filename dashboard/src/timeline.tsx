@@ -16,6 +16,8 @@ import {
 import { standsStill, type Lane } from './ownership.ts';
 import { describePreparation, type Preparation } from './preparations.ts';
 import type { Segment } from './replay.ts';
+import type { GroupDetail } from './store.ts';
+import type { Outage } from './types.ts';
 
 const ROW = 24;
 const AXIS = 22;
@@ -130,6 +132,22 @@ class Painter {
     for (const p of lane.preparations) if (p.to > f.from) this.preparation(p, y);
   }
 
+  /** A band across all rows. The owners stay visible, because they work until their leases expire. */
+  outage({ from_ms, until_ms }: Outage, height: number) {
+    const { ctx, frame: f } = this;
+    const left = xOf(f, Math.max(from_ms, f.from));
+    ctx.fillStyle = this.colour('alert');
+    ctx.globalAlpha = 0.55;
+    ctx.fillRect(left, AXIS, Math.max(xOf(f, until_ms ?? f.now) - left, 3), height);
+    ctx.globalAlpha = 1;
+  }
+
+  /** Cuts a bar. The history does not say how long before its rejoin the owner had stopped. */
+  rejoin(at: number, y: number) {
+    this.ctx.fillStyle = this.colour('ink');
+    this.ctx.fillRect(xOf(this.frame, at) - 3, y + 2, 3, ROW - 5);
+  }
+
   /** A line along the bottom of the owner's bar. It ends in a wedge if the move was cold. */
   private preparation(p: Preparation, y: number) {
     const { ctx, frame: f } = this;
@@ -240,12 +258,13 @@ function labelWidth(lanes: Lane[], topics: boolean, width: number): number {
 }
 
 interface Props {
+  detail: GroupDetail;
   lanes: Lane[];
   now: number;
   label: string;
 }
 
-export function Timeline({ lanes, now, label }: Props) {
+export function Timeline({ detail, lanes, now, label }: Props) {
   const canvas = useRef<HTMLCanvasElement>(null);
   const scroller = useRef<HTMLDivElement>(null);
   const [size, setSize] = useState({ width: 0, scroll: 0 });
@@ -270,6 +289,10 @@ export function Timeline({ lanes, now, label }: Props) {
     now,
     scroll: size.scroll,
   };
+  const outages = detail.outages.filter((o) => (o.until_ms ?? now) > frame.from);
+  const rejoins = detail.records.filter((r) => r.kind === 'rejoined' && r.at_ms > frame.from);
+  const rejoinsOf = ({ segments }: Lane) =>
+    rejoins.filter((r) => segments.findLast((s) => s.from < r.at_ms)?.member === r.member_id);
 
   useLayoutEffect(() => {
     const box = scroller.current!;
@@ -296,8 +319,11 @@ export function Timeline({ lanes, now, label }: Props) {
     ctx.clip();
     const first = Math.floor(frame.scroll / ROW);
     for (let i = first; i < lanes.length && AXIS + i * ROW - frame.scroll < height; i++) {
-      painter.lane(lanes[i]!, AXIS + i * ROW - frame.scroll);
+      const y = AXIS + i * ROW - frame.scroll;
+      painter.lane(lanes[i]!, y);
+      for (const rejoin of rejoinsOf(lanes[i]!)) painter.rejoin(rejoin.at_ms, y);
     }
+    for (const outage of outages) painter.outage(outage, height);
   });
 
   const point = (event: PointerEvent) => {
@@ -319,6 +345,8 @@ export function Timeline({ lanes, now, label }: Props) {
     const since = s.from > 0 ? `${describeStart(lane, s)}, for ${length}` : '';
     const prepared = lane.preparations.filter((p) => p.from - near <= at && at <= p.to + near);
     const lines = [where, describeSegment(s), since, ...prepared.map(describePreparation)];
+    if (outages.some((o) => o.from_ms <= at && at <= (o.until_ms ?? now)))
+      lines.push('no quorum: the owner stops when its lease expires');
     setTip({ x, y, text: lines.filter(Boolean).join('\n') });
   };
 
@@ -366,6 +394,8 @@ export function Timeline({ lanes, now, label }: Props) {
       <p class="legend" aria-hidden="true">
         <span class="unowned">no owner</span> <span class="silent">no heartbeat from owner</span>{' '}
         <span class="revoking">asked to stop</span>{' '}
+        {outages.length > 0 && <span class="outage">no quorum</span>}{' '}
+        {rejoins.length > 0 && <span class="rejoin">owner had stopped, and rejoined</span>}{' '}
         {lanes.some((l) => l.segments.some((s) => s.kind === 'unknown' && s.to > frame.from)) && (
           <span class="unknown">unknown</span>
         )}

@@ -283,3 +283,17 @@ test('a key’s history shows its owner’s removal, and what may have affected 
 test('a suggested command quotes names', () => {
   assert.equal(suggest('keys resume', '-g', "$(a)'s"), "baton keys resume -- -g '$(a)'\\''s'");
 });
+
+test('a rejoin in a stable group does not absorb the next rebalance', () => {
+  const records = [
+    record(1_000, 'rejoined', 'ann'),
+    record(1_000, 'moved', 'ann', [[0, null, 'ann']]),
+    record(9_000, 'joined', 'ben'),
+    record(9_100, 'rejoined', 'ann'),
+  ];
+  const episodes = buildEpisodes(records, [], 10_000).map((e) => [e.at, e.records.length, e.done]);
+  assert.deepEqual(episodes, [
+    [9_000, 2, false],
+    [1_000, 2, true],
+  ]);
+});

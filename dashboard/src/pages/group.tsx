@@ -157,7 +157,7 @@ function Ownership({ detail: d, lanes }: { detail: GroupDetail; lanes: Lane[] })
           empty=""
         />
       ) : (
-        <Timeline lanes={rows} now={shownTime.value} label={label} />
+        <Timeline detail={d} lanes={rows} now={shownTime.value} label={label} />
       )}
     </section>
   );
@@ -309,6 +309,7 @@ export function GroupPage({ group }: { group: string }) {
         episodes={episodes}
         running={!['stable', 'empty'].includes(d.view.state)}
         isTruncated={d.isTruncated}
+        outages={d.outages}
       />
       {mayAdminister() &&
         has('post', '/v1/groups/{}/plan') &&

@@ -1,5 +1,6 @@
 // The rebalances of a group with their causes.
-import { useState } from 'preact/hooks';
+import { useMemo, useState } from 'preact/hooks';
+import { nodeTime } from '../api.ts';
 import {
   byTopic,
   count,
@@ -11,11 +12,14 @@ import {
   time,
 } from '../format.ts';
 import type { Episode } from '../ownership.ts';
-import type { Moved } from '../types.ts';
+import { cluster } from '../store.ts';
+import type { Moved, Outage } from '../types.ts';
 
 const SHOWN = 8;
 const MORE = 50;
 const CAUSES = 3;
+/** A node's start is computed from its uptime, which may be this old. */
+const START_ERROR_MS = 5_000;
 
 export const HISTORY_TRUNCATED = 'Earlier changes are unknown: Baton keeps only recent history.';
 
@@ -34,13 +38,43 @@ interface Props {
   episodes: Episode[];
   running: boolean;
   isTruncated: boolean;
+  outages: Outage[];
 }
 
-export function History({ episodes, running, isTruncated }: Props) {
+/** The outages that the node has seen, and its start if the group is older. */
+function Outages({ outages, groupSince }: { outages: Outage[]; groupSince: number }) {
+  const node = cluster.value?.nodes.find((n) => n.node_id === cluster.value?.node_id);
+  const started = useMemo(() => nodeTime() - (node?.uptime_ms ?? Infinity), [node]);
+  const periods = outages
+    .filter((o) => (o.until_ms ?? Infinity) > groupSince)
+    .map(({ from_ms, until_ms }) =>
+      until_ms
+        ? `at ${time(from_ms)} for ${duration(until_ms - from_ms)}`
+        : `since ${time(from_ms)}`,
+    );
+  return (
+    <>
+      {periods.length > 0 && (
+        <p>
+          <strong class="alert">The cluster had no quorum</strong> {periods.reverse().join(', ')}.
+        </p>
+      )}
+      {node && started > groupSince + START_ERROR_MS && (
+        <p class="dim">
+          Node {node.node_id} started around {time(started)}, and knows nothing about outages before
+          then.
+        </p>
+      )}
+    </>
+  );
+}
+
+export function History({ episodes, running, isTruncated, outages }: Props) {
   const [shown, setShown] = useState(SHOWN);
   return (
     <section aria-labelledby="history">
       <h2 id="history">What happened</h2>
+      <Outages outages={outages} groupSince={isTruncated ? 0 : (episodes.at(-1)?.at ?? 0)} />
       {episodes.length === 0 && <p class="dim">No change is recorded.</p>}
       <ol class="history">
         {episodes.slice(0, shown).map((e, i) => (

@@ -230,6 +230,7 @@ export function KeyPage({ group, name }: { group: string; name: string }) {
         <section aria-labelledby="owners">
           <h2 id="owners">Owners over time</h2>
           <Timeline
+            detail={d}
             lanes={lanes}
             now={shownTime.value}
             label="The key’s owners, as listed below."

@@ -104,7 +104,8 @@ interface Props {
   offsets: GroupOffsets;
 }
 
-export function Keys({ detail: { view }, lanes, offsets }: Props) {
+export function Keys({ detail, lanes, offsets }: Props) {
+  const { view } = detail;
   const [typed, setTyped] = useState('');
   const search = typed.trim().toLowerCase();
   const columns = useMemo(() => columnsOf(view.group), [view.group]);
@@ -156,6 +157,7 @@ export function Keys({ detail: { view }, lanes, offsets }: Props) {
         <section aria-labelledby="key-owners">
           <h2 id="key-owners">Owners over time</h2>
           <Timeline
+            detail={detail}
             lanes={drawn}
             now={shownTime.value}
             label={`Owners of ${count(rows.length, 'key')} over time. Each key’s page has them as text.`}

@@ -82,6 +82,7 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
     (m) => !m.subscribed_regex && m.subscribed_topics.join() === KEYS_TOPIC,
   );
   const any = (has: (m: MemberView) => unknown) => d.view.members.some(has);
+  const isRebalancing = d.view.type === 'consumer' && d.view.state !== 'stable';
   const columns: (Column<MemberView> | false)[] = [
     {
       head: 'Member',
@@ -154,6 +155,18 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
       sort: (m) => countPartitions(m.assigned),
       class: lags.length > 0 ? 'number wide' : 'number',
     },
+    isRebalancing && {
+      head: 'Target',
+      cell: (m) => <span title={listPartitions(m.target)}>{listPartitions(m.target) || '–'}</span>,
+      sort: (m) => countPartitions(m.target),
+      class: 'wide',
+    },
+    isRebalancing && {
+      head: 'Epoch',
+      cell: (m) => `${m.member_epoch} of ${d.view.group_epoch}`,
+      sort: (m) => m.member_epoch,
+      class: 'number wide',
+    },
     any((m) => movesOf(m).length) && preparationColumn('Incoming', movesOf),
     any((m) => standbysOf(m).length) && preparationColumn('Standbys', standbysOf),
     isStreams && {
@@ -177,8 +190,11 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
       head: 'State',
       cell: (m) => {
         const pending = countPartitions(m.pending_revocation);
+        if (silent.has(m.member_id)) return <span class="alert">silent</span>;
         if (m.handing_over) return 'handing over';
         if (m.draining) return 'draining';
+        const isBehind = isRebalancing && m.member_epoch < d.view.target_epoch;
+        if (isBehind && !pending) return 'behind';
         return pending
           ? `releases ${pending}`
           : m.member_state === 'stable'
