@@ -203,6 +203,7 @@ mod tests {
             "api-types" => root.join("api/types"),
             "client" => root.join("clients/rust"),
             "features" => root.join("xtask/features"),
+            "verdict" => root.join("chaos-tests/verdict"),
             _ => root.join(name),
         };
         let mut paths: Vec<_> = names.map(|name| folder(name).join("src")).collect();

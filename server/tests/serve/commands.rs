@@ -104,6 +104,7 @@ const COMMANDS: &[(&str, i32)] = &[
     ("health", 0),
     ("cluster", 0),
     ("status", 0),
+    ("stress --html missing/run.html", 1),
     ("node list", 0),
     ("topic list", 0),
     ("topic describe t", 0),

@@ -51,6 +51,8 @@ fn the_test_knows_every_option_that_names_a_file() {
         let text = fs::read_to_string(page.path()).unwrap().replace(r"\-", "-");
         found.extend(option.captures_iter(&text).map(|c| c[1].to_string()));
     }
+    // This file is only written.
+    found.remove("html");
     let of_nodes = SERVE.iter().chain(KAFKA).map(|(option, _)| *option);
     let known = of_nodes.chain(["config", "ca", "token-file", "file"]).map(String::from);
     assert_eq!(found, known.collect());
