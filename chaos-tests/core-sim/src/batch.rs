@@ -8,7 +8,7 @@ use crate::{
     totals::{RunCounts, Totals},
 };
 use anyhow::{Result, bail};
-use baton_checkers::{linear::Report, names::TestLayer};
+use baton_checkers::{linear::Report, names::checked_by};
 use std::{
     ops::Range,
     sync::{
@@ -139,7 +139,7 @@ pub fn run_batch(seeds: Range<u64>, bug: u8, jobs: usize) -> Summary {
     if !missing.is_empty() {
         println!("events that did not occur: {}", missing.join(", "));
     }
-    println!("invariants checked: {}", TestLayer::Core.checks().join(", "));
+    println!("invariants checked: {}", checked_by("core").join(", "));
     println!("linearizability: {}", sum.linearizability);
     let simulated = sum.simulated_ms as f64 / 1_000.0;
     print!("{:.1} simulated hours in {} s", simulated / 3_600.0, begin.elapsed().as_secs());

@@ -1,7 +1,7 @@
 //! Command line of the core simulation.
 
 use anyhow::{Context, Result, bail};
-use baton_checkers::names::TestLayer;
+use baton_checkers::names::checked_by;
 use baton_core_sim::{
     batch::{replay_command, run_batch},
     run,
@@ -109,7 +109,7 @@ fn bugs(seeds_max: u64) -> Result<()> {
     for bug in BUGS {
         let FoundBy::Core(invariants) = bug.found_by else { continue };
         let broken = |seed| {
-            if TestLayer::Work.checks().contains(&invariants[0]) {
+            if checked_by("work").contains(&invariants[0]) {
                 baton_seeded_bugs::set(bug.number);
                 return work::run(seed, false, &mut Vec::new()).err();
             }
