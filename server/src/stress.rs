@@ -30,7 +30,7 @@ use crate::{
     dev::{node, ports::Ports},
     signals,
 };
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use baton_cli::{Security, print_error};
 use baton_verdict::summary::Verdict;
 use groups::Groups;
@@ -39,7 +39,7 @@ use outcome::Outcome;
 use run::Run;
 use std::{
     env,
-    fs::{self, DirBuilder},
+    fs::{self, DirBuilder, File},
     os::unix::fs::DirBuilderExt,
     path::Path,
     process::ExitCode,
@@ -58,7 +58,10 @@ pub fn run(mut options: Options) -> Result<ExitCode> {
     let id = format!("{:08x}", u32::from_le_bytes(random_bytes()?));
     let dir = options.dir.clone().unwrap_or_else(env::temp_dir).join(format!("baton-stress-{id}"));
     // A wrong path must not waste a whole run.
-    write_page(&options, String::new)?;
+    if let Some(path) = &options.html {
+        let opened = File::options().append(true).create(true).open(path);
+        opened.with_context(|| format!("cannot write {}", path.display()))?;
+    }
     DirBuilder::new().recursive(true).mode(0o700).create(&dir).with_context(|| {
         format!("cannot create {}; choose another directory with --dir", dir.display())
     })?;
@@ -72,7 +75,7 @@ pub fn run(mut options: Options) -> Result<ExitCode> {
     let logs = keeps_logs.then_some(&*dir);
     options.output.print(&outcome.json(seed, logs), &outcome.text(logs));
     let written = write_page(&options, || outcome.html(seed, options.repeat_command(seed)));
-    match written {
+    match written.and_then(|()| check_output()) {
         Err(error) if outcome.verdict() == Verdict::Violated => print_error(&format!("{error:#}")),
         written => written?,
     }
@@ -92,6 +95,10 @@ fn clear_environment() {
 fn write_page(options: &Options, page: impl FnOnce() -> String) -> Result<()> {
     let Some(path) = &options.html else { return Ok(()) };
     fs::write(path, page()).with_context(|| format!("cannot write {}", path.display()))
+}
+
+fn check_output() -> Result<()> {
+    baton_cli::write_error().map_or(Ok(()), |error| bail!("cannot write the output: {error}"))
 }
 
 /// Fails only before it has changed the user's cluster. Later failures are part of the outcome.

@@ -6,18 +6,24 @@ use super::{
     schedule::{Fault, Step, Target},
 };
 use crate::{
-    child::{describe_exit, send_signal},
+    child::{describe_exit, send_signal, tail},
     dev::node::Node,
 };
 use anyhow::{Context, Result, bail, ensure};
+use baton_cli::print_note;
 use std::{
-    io,
+    fs::File,
     iter::once,
     ops::Range,
     os::unix::process::CommandExt,
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
+
+/// How long the other nodes may take to miss a node that `--servers` does not name.
+const DETECTION: Duration = Duration::from_secs(4);
+/// How often a command that keeps running is reported.
+const REMINDER: Duration = Duration::from_secs(60);
 
 pub fn inject_all(run: &mut Run, steps: &[Step], duration: Duration) -> Result<()> {
     let began = Instant::now();
@@ -28,6 +34,7 @@ pub fn inject_all(run: &mut Run, steps: &[Step], duration: Duration) -> Result<(
     }
     // The user may inject faults by hand until the end.
     run.sleep_until(began + duration)?;
+    run.wait_for_nodes()?;
     run.wait_for_recovery()?;
     run.report(EventKind::Recovery, "every key has committed since the last fault".into());
     Ok(())
@@ -132,26 +139,38 @@ fn restart_nodes(run: &mut Run, indices: Range<usize>, downtime: Duration) -> Re
 fn run_command(run: &mut Run, text: &str) -> Result<()> {
     run.wait_for_nodes()?;
     run.report(EventKind::Fault, format!("run {text}"));
-    let mut child = shell(text).spawn().context("cannot start `sh` for --fault")?;
+    // If the command wrote to a pipe that closes, it would die before undoing its fault.
+    let log = run.dir.join("fault.log");
+    let output = File::create(&log).with_context(|| format!("cannot create {}", log.display()))?;
+    let spawned = shell(text).stdout(output.try_clone()?).stderr(output).spawn();
+    let mut child = spawned.context("cannot start `sh` for --fault")?;
+    let waiting = format!("waiting for the command to finish (process {})", child.id());
+    let mut reminded_at = Instant::now();
     while child.try_wait()?.is_none() {
+        if reminded_at.elapsed() > REMINDER {
+            reminded_at = Instant::now();
+            print_note(&waiting);
+        }
         if let Err(error) = run.tick() {
-            run.report(EventKind::Recovery, "waiting for the command to finish".into());
+            run.report(EventKind::Recovery, waiting);
             run.findings.doubts.push(format!("{error:#}"));
             run.workers.stop(0..run.workers.current.len(), libc::SIGTERM);
             bail!("the last fault, `{text}`, {}", describe_exit(child.wait()?));
         }
     }
     let status = child.wait()?;
+    tail(&log).lines().for_each(print_note);
     ensure!(status.success(), "`{text}` {}; check that its fault is undone", describe_exit(status));
     run.report(EventKind::Recovery, "the command has finished".into());
-    Ok(())
+    run.sleep_until(Instant::now() + DETECTION)?;
+    run.wait_for_nodes()
 }
 
 /// In a session of its own, the command does not receive Ctrl-C, and a prompt for a password fails
 /// instead of blocking.
 fn shell(text: &str) -> Command {
     let mut command = Command::new("sh");
-    command.args(["-c", text]).stdin(Stdio::null()).stdout(io::stderr());
+    command.args(["-c", text]).stdin(Stdio::null());
     // SAFETY: the calls are async-signal-safe, and `sigemptyset` initializes the set.
     unsafe {
         command.pre_exec(|| {

@@ -1,7 +1,7 @@
 //! The command line of `baton stress`, and the limits of a run.
 
 use baton_cli::{Failure, Format, Output, Security, servers, text::shell_word};
-use clap::value_parser;
+use clap::{builder::NonEmptyStringValueParser, value_parser};
 use std::{path::PathBuf, time::Duration};
 
 /// The text below the options.
@@ -30,7 +30,7 @@ pub struct Options {
     /// Number of worker processes, 2 to 64
     #[arg(long, value_name = "N", default_value = "4", value_parser = value_parser!(u32).range(2..=64))]
     pub workers: u32,
-    /// Number of keys in all groups together, at most 1000 [default: one per worker and shard]
+    /// Number of keys in all groups together, 2 to 1000 [default: one per worker and shard]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(2..=1_000))]
     pub keys: Option<u32>,
     /// Commits per second of all workers together, each after one read; fewer if the cluster is
@@ -51,7 +51,7 @@ pub struct Options {
     pub servers: Vec<String>,
     /// A shell command that injects a fault and undoes it, which affects every group; may be
     /// repeated. Each runs once, in order, when all nodes are ready
-    #[arg(long = "fault", value_name = "COMMAND", requires = "servers")]
+    #[arg(long = "fault", value_name = "COMMAND", requires = "servers", value_parser = NonEmptyStringValueParser::new())]
     pub faults: Vec<String>,
     /// The names of the new groups start with this text
     #[arg(long, value_name = "TEXT", default_value = "stress-")]

@@ -42,3 +42,11 @@ fn ctrl_c_deletes_only_the_groups_of_the_run() {
     assert_eq!(Vec::from_iter(remaining.iter().map(|group| &group["group"])), ["stress-mine"]);
     assert!(!dir.0.join("injected").exists());
 }
+
+#[test]
+fn a_run_that_cannot_start_keeps_the_previous_page() {
+    let dir = Dir::new("stress-page");
+    fs::write(dir.path("run.html"), "previous").unwrap();
+    assert!(!dir.run(&["stress", "--html=run.html", "--dir=run.html"], &[]).0);
+    assert_eq!(fs::read_to_string(dir.path("run.html")).unwrap(), "previous");
+}
