@@ -14,7 +14,8 @@ const SESSIONS: u64 = 6;
 pub(super) fn masked_fault(plan: &mut Plan) {
     *plan = Plan {
         must_mask: true,
-        shards: 3,
+        // The first group is then on shard 0, which the balancer moves first.
+        shards: 4,
         members: plan.members.min(3),
         session_ms: if plan.strict { plan.session_ms } else { 45_000 },
         long_poll_ms: if plan.long_poll_ms == 0 { 10_000 } else { 0 },

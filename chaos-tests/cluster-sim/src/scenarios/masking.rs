@@ -116,13 +116,15 @@ async fn check_takeovers(cluster: Arc<Cluster>, g: u64, end: Ms) {
             return;
         }
         let is_owner = |p: &Process| p.is_running() && p.group == group(g) && !p.owned.is_empty();
-        let victim = cluster.observed().processes.values().find(|p| is_owner(p)).cloned();
+        let victim =
+            cluster.observed().processes.iter().find_map(|(name, process)| {
+                is_owner(process).then(|| (name.clone(), process.clone()))
+            });
         members::start(&cluster, g);
-        let Some(victim) = victim else { continue };
-        members::kill(&cluster, &victim.member_id);
+        let Some((name, victim)) = victim else { continue };
+        members::kill(&cluster, &name);
         while let Some(waited_ms) = time_without_successor(&cluster, &victim) {
             if waited_ms > TAKEOVER_SESSIONS * session_ms {
-                let name = &victim.member_id;
                 let what = format!("the partitions of {name} have not moved after {waited_ms} ms");
                 return cluster.record_violation("live", what);
             }
