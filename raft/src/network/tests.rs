@@ -17,6 +17,7 @@ use crate::checkpoint_store::CheckpointStore;
 use crate::log_writer::{LogHealth, LogWriter};
 use crate::node::RaftNode;
 use crate::peer::{self, Handler, LocalIdentity};
+use crate::restore_guard::RestoreGuard;
 use crate::runtime::Executor;
 use crate::snapshot::{SnapshotDir, SnapshotFile};
 use crate::types::{Entry, LogId, Payload, SnapshotMeta};

@@ -217,6 +217,7 @@ async fn a_certificate_of_version_1_needs_its_ca_its_key_and_a_valid_date() {
 
 #[test]
 fn only_a_complete_hello_names_a_host() {
+    #[expect(deprecated, reason = "the nodes use this provider")]
     let provider = rustls::crypto::ring::default_provider().into();
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
