@@ -231,6 +231,9 @@ async fn end_faults(cluster: &Arc<Cluster>) {
     let net = NetSim::current();
     net.update_config(|c| c.packet_loss_rate = 0.0);
     node_faults::reset_latency();
+    if cluster.plan.round_trip_ms > 0 {
+        sickness::set_distance(0);
+    }
     for n in cluster.nodes() {
         cluster.set_connected(n, true);
         disks::end_faults(cluster, n);
