@@ -529,6 +529,7 @@ export type NodeView = {
   node_id: number;
   peer: string;
   principals_differ?: boolean;
+  sickness?: string;
   stall: string | null;
   uptime_ms: number | null;
   version: string | null;

@@ -76,7 +76,10 @@ function nodeColumns(view: ClusterView): Column<NodeView>[] {
     {
       head: 'State',
       cell: (n) => (
-        <span class={n.alive && !n.principals_differ && !n.divergence && !n.sickness ? '' : 'alert'} title={n.sickness}>
+        <span
+          class={n.alive && !n.principals_differ && !n.divergence && !n.sickness ? '' : 'alert'}
+          title={n.sickness}
+        >
           {state(n)}
         </span>
       ),

@@ -27,6 +27,7 @@ const LABELS: &[(&str, &str)] = &[
     ("file", "The file's path"),
     ("group", "The group id"),
     ("method", "The HTTP method in lower case, or `other` for a request that is not in the API"),
+    ("node_id", "The node that the sample is about"),
     ("protocol", "`consumer` or `classic`"),
     ("raft_group", "`meta` for topics and settings, or `shard-N`"),
     ("route", "The operation's path, such as `/v1/groups/{group}`, or `other`"),
