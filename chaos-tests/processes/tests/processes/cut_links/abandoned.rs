@@ -75,6 +75,18 @@ fn drain_others(cluster: &ProcessCluster) {
     });
 }
 
+/// On a busy machine, threads keep running for a while after the signal.
+fn freeze_forwarder(cluster: &mut ProcessCluster) {
+    cluster.signal_node(FORWARDER, libc::SIGSTOP);
+    eventually("all threads have stopped", || {
+        let threads = fs::read_dir(format!("/proc/{}/task", cluster.pid(FORWARDER))).unwrap();
+        threads.flatten().all(|thread| {
+            let status = fs::read_to_string(thread.path().join("status"));
+            status.is_ok_and(|status| status.contains("(stopped)"))
+        })
+    });
+}
+
 /// Waits until everything that the forwarder may still deliver has arrived.
 fn wait_for_late_attempts(cluster: &ProcessCluster) {
     const FIN_WAIT_1: &str = "04";
@@ -105,7 +117,7 @@ fn run_round(
     }
 
     let timeout = if fault == Fault::Freeze {
-        cluster.signal_node(FORWARDER, libc::SIGSTOP);
+        freeze_forwarder(cluster);
         Duration::from_millis(200)
     } else {
         cut(network, FORWARDER, target);
