@@ -109,7 +109,8 @@ for (const canGiveUp of [true, false]) {
     const m = member(`late-${canGiveUp}`, (guard) => sleep(Infinity, guard.signal), { servers });
     const guard = await until(() => m.guards[0]);
     // What the guard sees just before a renewal arrives.
-    t.mock.method(m, 'endOf', now, { times: 1 });
+    const expired = now();
+    t.mock.method(m, 'endOf', () => expired, { times: 1 });
     assert.equal(guard.active, false);
     assert.throws(() => guard.check(), Lost);
     const next = await until(() => m.guards.find(({ partition }) => partition === guard.partition));
