@@ -39,7 +39,7 @@ impl Shard {
     }
 }
 
-/// Whether the timer removes a member before its session ends. A heartbeat that was refused during
+/// Whether the timer removes a member before its session expires. A heartbeat refused during
 /// the lapse would have stopped it.
 fn relies_on_silence(timer: &Timer) -> bool {
     matches!(timer, Timer::Takeover { .. } | Timer::Disconnected { .. })

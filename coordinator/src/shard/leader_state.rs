@@ -67,7 +67,7 @@ pub(super) struct LeaderState {
     pub(super) timers: Timers,
     /// The newest clock reading that a caller has passed in.
     clock_ms: Millis,
-    /// When the term began here, or the last lapse of the lease ended.
+    /// When this node started serving in this term, or resumed after its last lapse.
     pub(super) rearmed_at: Millis,
     /// When the queue was last polled. A driver that runs polls all the time.
     pub(super) polled_at: Millis,

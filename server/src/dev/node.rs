@@ -99,7 +99,7 @@ impl Node {
             .stderr(log)
             .process_group(0);
         // Several nodes share this machine. With one worker thread each, an idle cluster uses a
-        // third less processor time.
+        // third less CPU time.
         if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
             command.env("TOKIO_WORKER_THREADS", "1");
         }
