@@ -27,7 +27,7 @@ impl FeatureLevel {
     pub const V0_4: FeatureLevel = FeatureLevel(6);
     /// The level of Baton 0.5.
     pub const V0_5: FeatureLevel = FeatureLevel(7);
-    /// The level of Baton 0.6. Its formats may grow until that version is released.
+    /// The level of Baton 0.6 and 0.7.
     pub const V0_6: FeatureLevel = FeatureLevel(8);
     /// The newest level that this version supports.
     pub const NEWEST: FeatureLevel = Self::V0_6;
