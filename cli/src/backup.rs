@@ -80,21 +80,22 @@ impl From<backup_file::Error> for Failure {
 
 pub fn run(options: &Options) -> Result<Exit, Failure> {
     let api = Api::new(options.connection.clone())?;
-    let summary = download(&api, options.paths().0).map_err(|mut failure| {
-        if failure.exit == Exit::NoQuorum {
-            failure.message = format!(
-                "{}. If the quorum is lost permanently, stop the remaining nodes and add --data DIR.",
-                failure.message.trim_end_matches('.')
-            );
-        }
-        failure
-    })?;
-    options.report(&summary);
+    options.report(&download(&api, options.paths().0)?);
     Ok(Exit::Success)
 }
 
+fn suggest_data_directories(mut failure: Failure) -> Failure {
+    if failure.exit == Exit::NoQuorum {
+        failure.message = format!(
+            "{}. If the quorum is lost permanently, stop the remaining nodes and add --data DIR.",
+            failure.message.trim_end_matches('.')
+        );
+    }
+    failure
+}
+
 fn download(api: &Api, path: &Path) -> Result<Summary, Failure> {
-    let cluster: ClusterView = api.get("/v1/cluster")?;
+    let cluster: ClusterView = api.get("/v1/cluster").map_err(suggest_data_directories)?;
     let Some(cluster_id) = cluster.cluster_id else {
         return Err(Failure::new("the cluster is forming; retry when `baton health` succeeds"));
     };
@@ -130,9 +131,10 @@ fn download_part(api: &Api, shard: Option<u16>, file: &mut Writer) -> Result<Par
     };
     let (response, is_counted) = match api.download(&counted) {
         // A node of version 0.2.
-        Err(e) if e.code() == Some(code::INVALID_FIELD) => (api.download(&plain)?, false),
-        response => (response?, true),
+        Err(e) if e.code() == Some(code::INVALID_FIELD) => (api.download(&plain), false),
+        response => (response, true),
     };
+    let response = response.map_err(|error| suggest_data_directories(error.into()))?;
     let incomplete = || {
         let part = shard.map_or("the topics and settings".into(), |n| format!("shard {n}"));
         Failure::new(format!(
@@ -152,8 +154,11 @@ fn download_part(api: &Api, shard: Option<u16>, file: &mut Writer) -> Result<Par
         count = Some(serde_json::from_slice::<BackupCount>(line).map_err(|_| incomplete())?.count);
         Ok(())
     })
-    // The node has responded, so a broken connection says nothing about the quorum.
-    .map_err(|failure| if failure.exit == Exit::NoQuorum { incomplete() } else { failure })?;
+    .map_err(|failure| match failure.exit {
+        // The connection broke. Scripts retry on this exit code.
+        exit @ Exit::NoQuorum => Failure { exit, ..incomplete() },
+        _ => failure,
+    })?;
     // Every shard has at least the record with its counters.
     let is_whole = if is_counted { count == Some(records) } else { shard.is_none() || records > 0 };
     if is_whole { Ok(Part { is_counted, topics }) } else { Err(incomplete()) }

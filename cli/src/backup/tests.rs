@@ -5,6 +5,8 @@ use crate::api::{Security, tests::serve};
 use baton_api_types::ShardView;
 use std::{
     fs,
+    io::{Read, Write},
+    net::TcpListener,
     sync::{Arc, Mutex},
 };
 
@@ -94,6 +96,24 @@ fn a_response_that_is_cut_at_any_byte_or_lacks_a_record_fails_the_backup() {
             assert!(failure.message.contains("is incomplete"), "{damaged}: {failure}");
         }
     }
+}
+
+#[test]
+fn a_broken_connection_has_the_exit_code_of_an_unreachable_node() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let servers = vec![listener.local_addr().unwrap().to_string()];
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map_while(Result::ok) {
+            let _ = stream.read(&mut [0; 4096]);
+            let _ = write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: 999\r\n\r\n{SHARD_1}");
+        }
+    });
+    let connection = Connection { servers, security: Security::default(), output: Format::Table };
+    let setup = Setup::new("broken-connection", true);
+    let mut file = Writer::create(&setup.file(), "c".repeat(32)).unwrap();
+    let failure = download_part(&Api::new(connection).unwrap(), Some(1), &mut file).err().unwrap();
+    assert_eq!(failure.exit, Exit::NoQuorum);
+    assert!(failure.message.ends_with("run the command again"), "{failure}");
 }
 
 #[test]
