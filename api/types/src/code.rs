@@ -73,7 +73,7 @@ codes! {
     UNKNOWN_GROUP 404 false
         "The group does not exist"
         "Check the group id. The first join or commit creates a group. If Kafka clients use it, Kafka \
-         coordinates it until all of them use the address of Baton."
+         coordinates it until all of them use Baton's address."
     UNKNOWN_MEMBER 404 false
         "The member is not in the group"
         "Stop using all partitions, then join with member_epoch 0."

@@ -31,7 +31,7 @@ pub struct GroupConfig {
     #[serde(rename = "consumer.assignment.moves.max", default)]
     pub moves_max: u64,
     /// A Kafka client whose connection has closed is removed if it does not return within this
-    /// time; 0 disables it. A consumer that is only cut off or slow may then go on reading partitions
+    /// time; 0 disables it. A consumer that is only cut off or slow may then keep reading partitions
     /// that have a new owner. Static members are never removed early.
     #[serde(
         rename = "consumer.disconnect.timeout.ms",
@@ -61,7 +61,7 @@ pub struct GroupConfig {
     pub standby_replicas: Option<u64>,
     /// A worker whose connection closes is removed if it sends no heartbeat within this time; 0
     /// disables it, otherwise 100 up to the session timeout. A worker that is only cut off may then
-    /// go on working until its lease expires, so set it only if all side effects are fenced. Static
+    /// keep working until its lease expires, so set it only if all side effects are fenced. Static
     /// members are never removed early.
     #[serde(
         rename = "consumer.takeover.timeout.ms",

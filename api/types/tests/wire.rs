@@ -186,7 +186,7 @@ fn actions_keep_the_wording_that_the_command_line_of_0_2_recognizes() {
         (
             code::UNKNOWN_GROUP,
             "Check the group id. The first join or commit creates a group. If Kafka clients use \
-             it, Kafka coordinates it until all of them use the address of Baton.",
+             it, Kafka coordinates it until all of them use Baton's address.",
         ),
         (code::UNKNOWN_TOPIC, "Create the topic with PUT /v1/topics/{topic}."),
         (

@@ -261,7 +261,7 @@ function Summary({ detail: d, lanes, total }: SummaryProps) {
       </p>
       {waiting.length > 0 && (
         <p>
-          Next owners prepare {count(waiting.length, noun)} while the present owners work, for at
+          Next owners prepare {count(waiting.length, noun)} while the current owners work, for at
           most {duration(Math.max(0, longest))} more.
         </p>
       )}
