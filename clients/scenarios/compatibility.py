@@ -1,6 +1,6 @@
 """Runs the tests and scenarios of each release, unchanged, with today's libraries and server.
 
-Exactly the tests in differences.txt must fail. `cargo xtask soak compatibility` starts this script.
+Only the tests in differences.txt may fail. `cargo xtask soak compatibility` starts this script.
 """
 
 import argparse
@@ -174,11 +174,13 @@ def find_surprises(release: str, suite: str, results: Results) -> list[str]:
     failed = {name for name, has_passed in results.items() if not has_passed}
     unexpected, surprises = set(failed), []
     for line in Path(__file__).with_name("differences.txt").read_text().splitlines():
-        if (test := line.removeprefix(f"{release} {suite} ")) != line:
+        may_pass = line.startswith("? ")
+        entry = line.removeprefix("? ")
+        if (test := entry.removeprefix(f"{release} {suite} ")) != entry:
             pattern = ".*".join(map(re.escape, test.split("*")))
             intended = {name for name in failed if re.fullmatch(pattern, name)}
             unexpected -= intended
-            if not intended:
+            if not intended and not may_pass:
                 surprises.append(f"is listed in differences.txt, but did not fail: {test}")
     return surprises + [f"failed: {name}" for name in sorted(unexpected)]
 
