@@ -105,14 +105,14 @@ fn a_broken_connection_has_the_exit_code_of_an_unreachable_node() {
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map_while(Result::ok) {
             let _ = stream.read(&mut [0; 4096]);
-            let _ = write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: 999\r\n\r\n{SHARD_1}");
+            let _ = write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: 999\r\n\r\n{SHARD_0}");
         }
     });
     let connection = Connection { servers, security: Security::default(), output: Format::Table };
     let setup = Setup::new("broken-connection", true);
     let mut file = Writer::create(&setup.file(), "c".repeat(32)).unwrap();
-    let failure = download_part(&Api::new(connection).unwrap(), Some(1), &mut file).err().unwrap();
-    assert_eq!(failure.exit, Exit::NoQuorum);
+    let failure = download_part(&Api::new(connection).unwrap(), Some(0), &mut file).err().unwrap();
+    assert_eq!(failure.exit, Exit::NoQuorum, "{failure}");
     assert!(failure.message.ends_with("run the command again"), "{failure}");
 }
 
