@@ -60,7 +60,8 @@ const LONG_TESTS: [&str; 4] = [
     "stores::idle_pages",
 ];
 /// Simulations that README's test command leaves out.
-const LONG_SIMULATIONS: [&str; 7] = [
+const LONG_SIMULATIONS: [&str; 8] = [
+    "balance::",
     "cluster::removal_finishes",
     "cluster::runs_of_one_seed",
     "cluster::node_commands",

@@ -13,6 +13,8 @@ use crate::{
 use baton_coordinator::types::ids::Millis;
 use baton_raft::NodeId;
 use std::{
+    collections::BTreeMap,
+    mem,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -29,12 +31,15 @@ struct Balancer {
     new_until: Millis,
     /// A transfer has failed, so no shard moves before this time.
     paused_until: Millis,
+    /// Since when each shard could have moved, if it had no silent members.
+    due_since: BTreeMap<RaftGroup, Millis>,
 }
 
 /// Runs until this node stops. `is_founder`: this process takes part in forming the cluster.
 pub async fn balance(inner: Arc<Inner>, is_founder: bool) {
     let new_until = if is_founder { Millis::MAX } else { 0 };
-    let mut balancer = Balancer { inner: inner.clone(), new_until, paused_until: 0 };
+    let mut balancer =
+        Balancer { inner: inner.clone(), new_until, paused_until: 0, due_since: BTreeMap::new() };
     loop {
         baton_raft::tick::sleep(INTERVAL).await;
         // A draining node may have been elected since.
@@ -54,11 +59,21 @@ impl Balancer {
         let (mut leaders, this) = (current_leaders(&inner), inner.config.node);
         let available = inner.nodes().into_keys().filter(|n| inner.is_available(*n)).collect();
         let is_new = self.is_cluster_new(&leaders, &available);
+        let due_since = mem::take(&mut self.due_since);
         if !inner.is_available(this) || next_transfer(&leaders, &available, this).is_none() {
             return false;
         }
         for (no, (leader, targets)) in &mut leaders {
-            if *leader == this && !is_new && !self.may_move(*no) {
+            if *leader != this || is_new {
+                continue;
+            }
+            if !self.may_move(*no) {
+                targets.clear();
+                continue;
+            }
+            let since = due_since.get(no).copied().unwrap_or(inner.now());
+            self.due_since.insert(*no, since);
+            if has_silent_owner(&inner, *no, since) {
                 targets.clear();
             }
         }
@@ -103,6 +118,14 @@ impl Balancer {
             shard.leading_since().is_some_and(has_outlasted)
         }
     }
+}
+
+/// Whether an owner has missed its heartbeats since before `since`. Later deaths do not count, so a
+/// worker in a crash loop delays the shard by one session at most.
+fn has_silent_owner(inner: &Inner, no: RaftGroup, since: Millis) -> bool {
+    let now = inner.config.clock.now();
+    let groups = inner.shards[usize::from(no.shard())].shard().silent_groups(None, now);
+    groups.values().any(|silence| since + silence.for_ms > now.mono_ms)
 }
 
 /// The leader of each shard that has one, and the voters that may lead it.

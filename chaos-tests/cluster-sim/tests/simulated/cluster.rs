@@ -14,7 +14,7 @@ const STRICT_MIXED_RUNS: usize = 6;
 const REPEAT_INTERVAL: usize = 15;
 
 /// Panics with the last events of a failed run.
-fn check(o: &ClusterRunResult) {
+pub fn check(o: &ClusterRunResult) {
     let Some((at, why)) = &o.broken else { return };
     for line in o.log.iter().rev().take(400).rev() {
         println!("{line}");

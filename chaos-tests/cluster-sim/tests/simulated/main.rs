@@ -2,6 +2,8 @@
 //! `BATON_SEEDS` sets the number of runs and `BATON_FIRST` the first seed.
 
 #[cfg(madsim)]
+mod balance;
+#[cfg(madsim)]
 mod cluster;
 #[cfg(madsim)]
 mod history;
