@@ -3,12 +3,13 @@
 //! A process group would not do: tests start groups of their own, and Ctrl-C would not reach it.
 //! Instead, each job has an environment variable that its processes inherit, even as orphans.
 
-use crate::cargo::target_dir;
+use crate::{cargo::target_dir, cpu};
 use anyhow::{Context, Result, bail, ensure};
 use baton_testkit::{PATIENCE, try_eventually};
 use std::{
     collections::BTreeSet,
     fs::{self, File},
+    mem,
     path::{Path, PathBuf},
     process::{self, Child, Command, Stdio},
     sync::atomic::{AtomicU32, Ordering::Relaxed},
@@ -59,22 +60,26 @@ impl Job {
 
     /// Returns the output. If the command fails or exceeds `limit`, the error contains the output.
     pub fn finish(mut self, limit: Duration) -> Result<String> {
-        let Ok(status) = try_eventually("exit", limit, || self.child.try_wait().transpose()) else {
+        if try_eventually("exit", limit, || self.has_exited()).is_err() {
             bail!("`{}` timed out after {} s\n{}", self.name, limit.as_secs(), self.output());
-        };
-        let status = status?;
+        }
+        cpu::count(cpu::of_process(self.child.id()));
+        let status = self.child.wait()?;
         ensure!(status.success(), "`{}` failed ({status})\n{}", self.name, self.output());
         Ok(self.output())
     }
 
     /// Waits until a server prints `text`.
     pub fn wait_for_output(&mut self, text: &str, limit: Duration) -> Result<()> {
-        let _ = try_eventually(text, limit, || {
-            !matches!(self.child.try_wait(), Ok(None)) || self.output().contains(text)
-        });
+        let _ = try_eventually(text, limit, || self.has_exited() || self.output().contains(text));
         let output = self.output();
         ensure!(output.contains(text), "`{}` did not start\n{output}", self.name);
         Ok(())
+    }
+
+    /// Unlike `try_wait`, this leaves the process in `/proc`, where its CPU time is.
+    fn has_exited(&self) -> bool {
+        status_field(self.child.id(), 0).is_none_or(|state| state == "Z")
     }
 
     /// The processes that have the marker, and their descendants, which may have another
@@ -99,9 +104,13 @@ impl Job {
 
 impl Drop for Job {
     fn drop(&mut self) {
+        let mut is_first_search = true;
         // A process may fork between the search and the signal.
         let killed = try_eventually(&format!("`{}` is killed", self.name), PATIENCE, || {
             let processes = self.processes();
+            if mem::take(&mut is_first_search) {
+                cpu::count(processes.iter().copied().map(cpu::of_process).sum());
+            }
             signal("KILL", &processes);
             if processes.is_empty() { Ok(()) } else { Err(processes) }
         });
@@ -124,8 +133,13 @@ fn read_proc(pid: u32, file: &str) -> String {
     String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default()).into()
 }
 
+/// A field of `/proc/PID/stat`, counted from the one after the name.
+fn status_field(pid: u32, index: usize) -> Option<String> {
+    read_proc(pid, "stat").rsplit(')').next()?.split_whitespace().nth(index).map(String::from)
+}
+
 fn parent_of(pid: u32) -> Option<u32> {
-    read_proc(pid, "stat").rsplit(')').next()?.split_whitespace().nth(1)?.parse().ok()
+    status_field(pid, 1)?.parse().ok()
 }
 
 pub fn command_line(command: &Command) -> String {

@@ -6,6 +6,7 @@ mod cargo;
 mod client_packages;
 mod commands;
 mod components;
+mod cpu;
 mod dashboard;
 mod features;
 mod install;

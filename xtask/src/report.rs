@@ -1,12 +1,13 @@
 //! Collects the results of a run, so that one failure does not hide the others.
 
+use crate::cpu;
 use anyhow::{Result, ensure};
 use baton_testkit::{Counts, SKIPPED};
 use std::{
     collections::BTreeSet,
-    fmt,
+    fmt, process,
     sync::{Mutex, MutexGuard, PoisonError},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 /// The error of a run whose summary has already listed the failures.
@@ -26,12 +27,23 @@ pub struct Report {
 
 #[derive(Default)]
 struct Results {
-    /// The seconds and the name of each step.
-    steps: Vec<(u64, String)>,
+    steps: Vec<Step>,
     passed: usize,
     failed: Vec<String>,
     skipped: BTreeSet<String>,
     counts: Counts,
+}
+
+struct Step {
+    name: String,
+    wall_time: Duration,
+    cpu_time: Duration,
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        write!(f, "{:>6} {:>6}  {}", minutes(self.wall_time), minutes(self.cpu_time), self.name)
+    }
 }
 
 impl Report {
@@ -54,15 +66,16 @@ impl Report {
 
     /// Runs and times a step. Returns None if it fails.
     pub fn step<T>(&self, name: &str, step: impl FnOnce() -> Result<T>) -> Option<T> {
-        println!("=== [{}] {name}", minutes(self.began.elapsed().as_secs()));
-        let (began, result) = (Instant::now(), step());
-        self.results().steps.push((began.elapsed().as_secs(), name.into()));
+        println!("=== [{}] {name}", minutes(self.began.elapsed()));
+        let began = Instant::now();
+        let (result, cpu_time) = cpu::measure(step);
+        self.results().steps.push(Step { name: name.into(), wall_time: began.elapsed(), cpu_time });
         self.check(name, result)
     }
 
     /// Shows how far a step has come.
     pub fn progress(&self, text: &str) {
-        println!("    [{}] {text}", minutes(self.began.elapsed().as_secs()));
+        println!("    [{}] {text}", minutes(self.began.elapsed()));
     }
 
     /// Records an error as a failure.
@@ -106,9 +119,10 @@ impl Report {
     pub fn summary(&self) -> String {
         let Results { steps, passed, failed, skipped, counts } = &*self.results();
         let mut lines = vec!["\n=== summary (some steps overlap)".to_owned()];
-        let total = (self.began.elapsed().as_secs(), "total".into());
-        let steps = steps.iter().chain([&total]);
-        lines.extend(steps.map(|(seconds, name)| format!("{:>6}  {name}", minutes(*seconds))));
+        lines.push("  wall    CPU".into());
+        let cpu_time = cpu::of_process(process::id());
+        let total = Step { name: "total".into(), wall_time: self.began.elapsed(), cpu_time };
+        lines.extend(steps.iter().chain([&total]).map(Step::to_string));
         lines.push(String::new());
         lines.extend(counts.to_string().lines().map(String::from));
         lines.extend(skipped.iter().map(|what| format!("{SKIPPED}{what}")));
@@ -118,7 +132,8 @@ impl Report {
     }
 }
 
-fn minutes(seconds: u64) -> String {
+fn minutes(time: Duration) -> String {
+    let seconds = time.as_secs();
     format!("{}:{:02}", seconds / 60, seconds % 60)
 }
 

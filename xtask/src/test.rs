@@ -10,6 +10,7 @@ mod tools;
 use crate::{
     arguments::{VALUES, values},
     cargo::{cargo_command, simulated_command, unoptimized_command},
+    cpu,
     job::{self, BUILD_LIMIT, Job},
     report::Report,
 };
@@ -183,8 +184,9 @@ pub fn run_system(report: &Report, tests: Vec<Test>) {
         let (processes, others): (Vec<_>, Vec<_>) =
             tests.into_iter().partition(|test| matches(test, &["chaos-tests/processes/"]));
         thread::scope(|scope| {
-            scope.spawn(|| runner::run(report, &processes, 2));
+            let processes = scope.spawn(|| cpu::measure(|| runner::run(report, &processes, 2)));
             runner::run(report, &others, 3);
+            cpu::join(processes);
         });
         Ok(())
     });

@@ -3,6 +3,7 @@
 
 use crate::{
     cargo::built,
+    cpu,
     job::{BUILD_LIMIT, Job},
     report::Report,
 };
@@ -77,20 +78,23 @@ pub fn run(report: &Report, tests: &[Test], jobs: usize) {
     // Nothing is sent. The channel closes when the last job has ended.
     let (running, ended) = mpsc::channel::<()>();
     thread::scope(|scope| {
+        let mut threads = Vec::new();
         for _ in 0..jobs {
             let (running, next, done) = (running.clone(), &next, &done);
-            scope.spawn(move || {
+            let run_tests = move || {
                 while let Some(test) = tests.get(next.fetch_add(1, Relaxed)) {
                     report.test(&test.label, test.run());
                     done.fetch_add(1, Relaxed);
                 }
                 drop(running);
-            });
+            };
+            threads.push(scope.spawn(|| cpu::measure(run_tests)));
         }
         drop(running);
         while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             report.progress(&format!("{} of {} tests done", done.load(Relaxed), tests.len()));
         }
+        threads.into_iter().for_each(cpu::join);
     });
 }
 
@@ -102,10 +106,12 @@ impl Test {
         command
             .envs(self.variables.iter().copied().filter(|(name, _)| env::var_os(name).is_none()));
         let began = Instant::now();
-        let output = Job::start(&mut command)?.finish(self.limit)?;
+        let (output, cpu_time) = cpu::measure(|| Job::start(&mut command)?.finish(self.limit));
+        let output = output?;
         ensure!(output.contains("ok. 1 passed"), "the test did not run to its end\n{output}");
         if began.elapsed() > SLOW {
-            println!("ok {:>4} s  {}", began.elapsed().as_secs(), self.label);
+            let wall_time = began.elapsed().as_secs();
+            println!("ok {wall_time:>4} s, CPU {:>3} s  {}", cpu_time.as_secs(), self.label);
         }
         Ok(output)
     }
