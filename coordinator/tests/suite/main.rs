@@ -46,6 +46,7 @@ mod pauses;
 mod plans;
 mod reconcile;
 mod regexes;
+mod rejoins;
 mod removed_keys;
 mod replay;
 mod reports;

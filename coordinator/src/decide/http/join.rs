@@ -48,10 +48,11 @@ pub fn join(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOut
 }
 
 fn admit(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOutcome, GroupError> {
-    let g = require_group(draft, group)?;
-    if g.is_fenced(&h.member, h.incarnation) {
+    if require_group(draft, group)?.is_fenced(&h.member, h.incarnation) {
         return Err(GroupError::FencedIncarnation);
     }
+    acknowledge_removal(draft, group, h)?;
+    let g = require_group(draft, group)?;
     if let Some((instance, holder)) =
         h.instance_id.as_ref().and_then(|i| g.instances.get(i).map(|m| (i.clone(), m.clone())))
     {
@@ -70,6 +71,27 @@ fn admit(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOutcom
         Some(_) => rejoin(draft, group, h),
         None => join_new_member(draft, group, h),
     }
+}
+
+/// Releases the holds of a removed process, which confirms with its join that it has stopped. A late
+/// copy of an earlier join confirms nothing, because it was sent before the grants. No process is
+/// thus both a member and the owner of a hold (`safety.md` 12).
+fn acknowledge_removal(
+    draft: &mut Draft,
+    group: &GroupId,
+    h: &Heartbeat,
+) -> Result<(), GroupError> {
+    let mut stopped = Vec::new();
+    for (partition, hold) in require_group(draft, group)?.holds_of(&h.member, h.incarnation) {
+        if hold.granted_at > h.assignment_revision {
+            return Err(fenced_removed(draft, h));
+        }
+        stopped.push((partition.clone(), hold.token));
+    }
+    if !stopped.is_empty() {
+        release_holds(draft, stopped, "the removed member has stopped and joins again");
+    }
+    Ok(())
 }
 
 /// Removes the member that holds the instance id: the operator states that its process is dead, or
@@ -102,20 +124,13 @@ fn replace_stopped_instance(
     Ok(())
 }
 
-/// A join under a member id that the group does not have. It may come from a removed member whose
-/// partitions are held.
+/// A join under a member id that the group does not have.
 fn join_new_member(
     draft: &mut Draft,
     group: &GroupId,
     h: &Heartbeat,
 ) -> Result<JoinOutcome, GroupError> {
     let g = require_group(draft, group)?;
-    // A removed member must first acknowledge every grant. A retry of its join does not, because it
-    // was sent before the grants (`safety.md` 12).
-    if g.holds_of(&h.member, h.incarnation).any(|(_, hold)| hold.granted_at > h.assignment_revision)
-    {
-        return Err(fenced_removed(draft, h));
-    }
     // Only a new member counts towards the limit, not a returning or replacing process.
     let members_max = draft.context.limits.members_max;
     if g.members.len() >= members_max {
@@ -124,23 +139,15 @@ fn join_new_member(
             max: members_max as u64,
         });
     }
-    // By joining again, a removed member confirms that it has stopped. `predecessor_dead` confirms
-    // the same for every earlier process.
-    let stopped = |hold: &Hold| {
-        if hold.incarnation == h.incarnation {
-            hold.granted_at <= h.assignment_revision
-        } else {
-            h.declares_dead(hold.incarnation)
-        }
-    };
+    // `predecessor_dead` confirms that every earlier process has stopped.
     let freed: Vec<(Partition, FencingToken)> = g
         .holds
         .iter()
-        .filter(|(_, hold)| hold.member == h.member && stopped(hold))
+        .filter(|(_, hold)| hold.member == h.member && h.declares_dead(hold.incarnation))
         .map(|(p, hold)| (p.clone(), hold.token))
         .collect();
     if !freed.is_empty() {
-        release_holds(draft, freed, "the removed member has stopped and joins again");
+        release_holds(draft, freed, "the removed member is dead according to its operator");
     }
     record_join(draft, group, h, None, Vec::new())
 }
