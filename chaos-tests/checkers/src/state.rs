@@ -36,7 +36,7 @@ use baton_coordinator::{
     types::ids::*,
     types::state::*,
 };
-use group::{check_last_join, check_one_owner, check_stable_members};
+use group::{check_last_join, check_members_have_no_holds, check_one_owner, check_stable_members};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -253,6 +253,9 @@ impl StateChecker {
             if let Err(broken) = apply_record(&mut slot, r, &mut 0) {
                 return violation("replay", format!("{}: {broken}", b.group));
             }
+            if matches!(r, Record::Joined(_) | Record::Replaced(_)) {
+                slot.iter().try_for_each(|g| check_members_have_no_holds(&b.group, g))?;
+            }
             match (before, slot.as_deref()) {
                 (Some(before), Some(g)) => self.upcoming.check_target(&b.group, &before, g)?,
                 (None, Some(g)) => self.upcoming.check_record(&b.group, r, g)?,
@@ -326,6 +329,7 @@ impl StateChecker {
             return violation("replay", format!("{id} is quarantined: {why}"));
         }
         check_one_owner(id, g)?;
+        check_members_have_no_holds(id, g)?;
         if self.history_max.is_some_and(|most| g.history.next - g.history.first > most) {
             return violation("bounded", format!("{id} has {:?}", g.history));
         }

@@ -337,6 +337,7 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "consumer joins during a classic rebalance",
     "offsets expired",
     "old join after the removal of its member",
+    "old join after a removed member's replacement has left",
     "slow entry just before a member expires",
     "leader with outdated metadata",
     "heartbeat of a Kafka client held",

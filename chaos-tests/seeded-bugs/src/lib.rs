@@ -275,6 +275,12 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["one-believer", "incarnations"]),
     },
     SeededBug {
+        number: 225,
+        what: "a removed static member takes its place again without releasing its holds",
+        rule: 12,
+        found_by: Core(&["incarnations"]),
+    },
+    SeededBug {
         number: 224,
         what: "a rebalance timeout expires after half of its time",
         rule: 12,

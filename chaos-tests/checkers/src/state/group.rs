@@ -32,6 +32,21 @@ pub(super) fn check_last_join(b: &Batch, g: &Group) -> CheckResult {
     }
 }
 
+/// A join releases all holds of its process, or is refused (`safety.md` 12). A member with a hold
+/// would renew its lease while the hold expires.
+pub(super) fn check_members_have_no_holds(id: &GroupId, g: &Group) -> CheckResult {
+    let is_of_member = |hold: &Hold| {
+        g.members.get(&hold.member).is_some_and(|m| m.incarnation == hold.incarnation)
+    };
+    match g.holds.iter().find(|(_, hold)| is_of_member(hold)) {
+        Some((p, hold)) => violation(
+            "incarnations",
+            format!("{id}: {} has joined again, although {p} is still held for it", hold.member),
+        ),
+        None => Ok(()),
+    }
+}
+
 /// The grants in a record: member, partition, token.
 pub fn grants(r: &Record) -> Vec<(&MemberId, &Partition, FencingToken)> {
     match r {

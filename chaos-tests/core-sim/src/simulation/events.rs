@@ -23,6 +23,11 @@ pub(super) enum Event {
         image: Arc<Metadata>,
     },
     CrashLeader,
+    /// `join` is a call of the removed static member that the process `replacement` has replaced.
+    ReplacementLeaves {
+        replacement: usize,
+        join: usize,
+    },
     PollAborted {
         call: usize,
         open_ms: Ms,
@@ -68,6 +73,9 @@ impl Simulation {
                     if self.replicas.nodes[node].up {
                         self.replicas.nodes[node].shard.complete_job(*done, clocks);
                     }
+                }
+                Event::ReplacementLeaves { replacement, join } => {
+                    self.replay_join_after_replacement(replacement, join)
                 }
                 Event::PollAborted { call, open_ms } => self.deliver_abort(call, open_ms),
                 Event::LateWrite { process, partition, token } => {

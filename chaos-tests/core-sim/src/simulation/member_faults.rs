@@ -201,23 +201,28 @@ impl Simulation {
             && !self.processes[i].is_leaving()
         {
             let away = self.processes[i].instance.is_some() && self.rng.pct(70);
-            self.event_counts.hit(if away {
-                "static member leaves temporarily"
-            } else {
-                "member leaves"
-            });
-            self.log_event(|w| {
-                let how = if away { "leaves temporarily" } else { "leaves" };
-                format!("{} {how}", w.processes[i].name)
-            });
-            self.processes[i].start_over(HttpMemberPhase::Leaving);
-            (self.processes[i].next_send, self.processes[i].away) = (0, away);
+            self.leave(i, away);
         }
         self.static_faults();
         self.duplicate_and_change_members();
         if self.rng.ppm(4_000) {
             self.start_another_member();
         }
+    }
+
+    /// `away`: a static member keeps its place.
+    pub(super) fn leave(&mut self, i: usize, away: bool) {
+        self.event_counts.hit(if away {
+            "static member leaves temporarily"
+        } else {
+            "member leaves"
+        });
+        self.log_event(|w| {
+            let how = if away { "leaves temporarily" } else { "leaves" };
+            format!("{} {how}", w.processes[i].name)
+        });
+        self.processes[i].start_over(HttpMemberPhase::Leaving);
+        (self.processes[i].next_send, self.processes[i].away) = (0, away);
     }
 
     /// The database of a group's members is down: they give up all their partitions.

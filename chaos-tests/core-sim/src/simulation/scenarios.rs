@@ -215,7 +215,34 @@ impl Simulation {
         let copy = self.copy_call(call);
         let when = removed_at + self.rng.range(1, 6) * TICK;
         self.schedule(when, Event::Request { node: None, call: copy });
+        self.start_brief_replacement(i, call, removed_at);
         true
+    }
+
+    /// Scenario: a removed static member is cut off, and a replacement takes its instance id.
+    fn start_brief_replacement(&mut self, removed: usize, join: usize, removed_at: Ms) {
+        let p = &mut self.processes[removed];
+        let Some(instance) = p.instance.clone() else { return };
+        let leaves_at = removed_at + self.admin_rng.range(300, 1_500);
+        p.requests_lost_until = p.requests_lost_until.max(leaves_at + 1_000);
+        let (group, id) = (p.group.clone(), format!("m{}", 20 + self.incarnations));
+        self.spawn_with_instance(&group, &id, false, Some(instance.as_str()));
+        let replacement = self.processes.len() - 1;
+        let p = &mut self.processes[replacement];
+        p.next_send = p.clock.at(removed_at + TICK);
+        self.schedule(leaves_at, Event::ReplacementLeaves { replacement, join });
+    }
+
+    /// The replacement leaves temporarily, and a copy of the removed member's join finds its place.
+    pub(super) fn replay_join_after_replacement(&mut self, replacement: usize, join: usize) {
+        let p = &self.processes[replacement];
+        if self.faults_over() || p.phase != HttpMemberPhase::Steady || p.zombie {
+            return;
+        }
+        self.event_counts.hit("old join after a removed member's replacement has left");
+        self.leave(replacement, true);
+        let (copy, at) = (self.copy_call(join), self.now + self.admin_rng.range(300, 1_000));
+        self.schedule(at, Event::Request { node: None, call: copy });
     }
 
     /// Scenario: while a regular expression is resolved, a matching topic is created and another
