@@ -20,12 +20,13 @@ from testkit import ROOT, WITH_PARENT, baton_path
 
 RELEASES = [version for version in COMMITS if not version.startswith(("0.1.", "0.2."))]
 # The files that come from today. Tests, workers, examples and documents come from the release.
+# The vectors record the internal steps of today's state machine, so they belong to the libraries.
 LIBRARY = re.compile(
-    r"clients/(python/src/|java/src/main/|typescript/(src/|build\.js|tsconfig\.json)"
+    r"clients/(vectors/|python/src/|java/src/main/|typescript/(src/|build\.js|tsconfig\.json)"
     r"|go/(?!examples/|.*_test\.go$).*\.go$)"
 )
 # Cargo needs today's whole workspace, so for Rust these files move the other way.
-RUST_TESTS = ("clients/rust/tests", "clients/rust/examples", "clients/vectors")
+RUST_TESTS = ("clients/rust/tests", "clients/rust/examples")
 BASE = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "compatibility"
 SUITE_SECONDS = 3 * 3_600
 # A test of 0.3.0 calls a private method that has become public. Without it, none would compile.

@@ -8,9 +8,14 @@ use std::{
 };
 
 /// Each file, and what its coordinator accepts. The second one is for clients that make statements
-/// about their partitions, the third one for those that also prepare partitions.
-const FILES: [(&str, &str); 3] =
-    [("member", "plain"), ("member-partitions", "statements"), ("member-upcoming", "upcoming")];
+/// about their partitions, the third one for those that also prepare partitions. The fourth one has
+/// every error in every state.
+const FILES: [(&str, &str); 4] = [
+    ("member", "plain"),
+    ("member-partitions", "statements"),
+    ("member-upcoming", "upcoming"),
+    ("member-errors", "errors"),
+];
 
 /// Writes the files in `clients/vectors/`.
 pub fn write() -> Result<()> {

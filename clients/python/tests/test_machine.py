@@ -12,8 +12,8 @@ from baton_client._upcoming import Discard, Prepare, Use
 
 VECTORS = Path(__file__).parents[2] / "vectors"
 # With a coordinator that does not accept statements about partitions, with one that does, and with
-# one that also asks for preparations.
-FILES = ["member", "member-partitions", "member-upcoming"]
+# one that also asks for preparations. The last file has every error in every state.
+FILES = ["member", "member-partitions", "member-upcoming", "member-errors"]
 
 
 def plain(effect):

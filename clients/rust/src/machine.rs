@@ -319,8 +319,9 @@ impl MemberStateMachine {
     fn accepted(&mut self, ticket: HeartbeatTicket, r: HeartbeatResponse, now: Nanos) {
         let own_deadline = ticket.sent_at.saturating_add(r.lease_ms.saturating_mul(MS));
         let late = self.config.self_fencing && now >= own_deadline;
+        let is_newer = r.assignment_revision > self.seen;
         // A newer revision must come with its assignment. A response without it is not valid.
-        if late || (r.assignment_revision > self.seen && r.assignment.is_none()) {
+        if late || (is_newer && r.assignment.is_none()) {
             return self.schedule_retry(now, None);
         }
         self.failures = 0;
@@ -352,8 +353,11 @@ impl MemberStateMachine {
             self.effects.push_back(Effect::Lease { deadline: own_deadline });
         }
         self.schedule_heartbeat(ticket, now);
+        if is_newer {
+            self.lose_unlisted(&r, now);
+        }
         if self.phase == Phase::Joined {
-            if r.assignment_revision > self.seen {
+            if is_newer {
                 self.take_assignment(r, now);
             } else {
                 self.apply_assignment_step(now);
@@ -374,10 +378,10 @@ impl MemberStateMachine {
                 self.statements.stop();
                 self.schedule_retry(now, None);
             }
-            code::FENCED_MEMBER_EPOCH => self.lose_all(StopReason::Fenced, now, now, 0),
-            code::FENCED_REMOVED => self.lose_all(StopReason::Removed, now, now, 0),
+            code::FENCED_MEMBER_EPOCH => self.rejoin(StopReason::Fenced, now),
+            code::FENCED_REMOVED => self.rejoin(StopReason::Removed, now),
             code::UNKNOWN_MEMBER | code::UNKNOWN_GROUP => {
-                self.lose_all(StopReason::UnknownMember, now, now, 0)
+                self.rejoin(StopReason::UnknownMember, now)
             }
             code::FENCED_INCARNATION => {
                 self.lose_all(StopReason::Replaced, now, now, REPLACED_RETRY_MS);
@@ -402,6 +406,16 @@ impl MemberStateMachine {
                     self.reset_incarnation(false);
                 }
             }
+        }
+    }
+
+    /// A member joins again as soon as it has stopped. A join that is itself refused backs off,
+    /// because it can be refused for a whole session.
+    fn rejoin(&mut self, reason: StopReason, now: Nanos) {
+        if self.epoch == 0 {
+            self.schedule_retry(now, None);
+        } else {
+            self.lose_all(reason, now, now, 0);
         }
     }
 

@@ -482,9 +482,10 @@ export class Machine {
       this.#effects.push(['lease', deadline]);
     }
     this.#scheduleHeartbeat(ticket, now);
+    if (isNewer) this.#loseUnlisted(response, now);
     // `#phase` has changed since the compiler has seen it.
     if ((this.#phase as string) === 'joined') {
-      if (isNewer) this.#takeAssignment(response, now);
+      if (isNewer) this.#takeAssignment(response);
       this.#applyAssignmentStep(now);
     }
     this.#confirmStopped(hasStopped, now);
@@ -502,14 +503,14 @@ export class Machine {
     }
     switch (problem.code) {
       case 'FENCED_MEMBER_EPOCH':
-        this.#loseAll('fenced', now, now, 0);
+        this.#rejoin('fenced', now);
         return;
       case 'FENCED_REMOVED':
-        this.#loseAll('removed', now, now, 0);
+        this.#rejoin('removed', now);
         return;
       case 'UNKNOWN_MEMBER':
       case 'UNKNOWN_GROUP':
-        this.#loseAll('unknownmember', now, now, 0);
+        this.#rejoin('unknownmember', now);
         return;
       case 'FENCED_INCARNATION':
         this.#loseAll('replaced', now, now, REPLACED_RETRY);
@@ -534,6 +535,12 @@ export class Machine {
     const hasSeenAssignment = this.seen > 0;
     this.#loseAll('refused', now, now, REFUSED_RETRY);
     if (hasSeenAssignment) this.resetIncarnation();
+  }
+
+  /** A join that is itself refused backs off, because it can be refused for a whole session. */
+  #rejoin(reason: string, now: number): void {
+    if (this.#epoch === 0) this.#scheduleRetry(now, undefined);
+    else this.#loseAll(reason, now, now, 0);
   }
 
   #loseAll(reason: string, at: number, now: number, rejoinAfter: number): void {
@@ -576,8 +583,8 @@ export class Machine {
     }
   }
 
-  /** Stores a newer assignment. What the response does not mention at all is lost. */
-  #takeAssignment(response: Response, now: number): void {
+  /** Stores a newer assignment. */
+  #takeAssignment(response: Response): void {
     this.seen = response.assignment_revision;
     this.#upcoming.take(response.assignment, this.#handOver ? [] : (response.upcoming ?? []));
     const items: Granted[] = (response.assignment ?? []).flatMap(({ topic, partitions }) =>
@@ -588,16 +595,21 @@ export class Machine {
     for (const [name, { granted }] of this.#givenUp) {
       if (this.#assignment.get(name)?.[2] !== granted[2]) this.#givenUp.delete(name);
     }
-    const mentioned = new Set(
-      [...response.taken, ...response.pending_revocation].flatMap(({ topic, partitions }) =>
-        partitions.map((partition) => key(topic, partition)),
-      ),
+  }
+
+  /** Loses what a newer assignment's response does not list, even while the member leaves. */
+  #loseUnlisted(response: Response, now: number): void {
+    const assigned = (response.assignment ?? []).flatMap(({ topic, partitions }) =>
+      partitions.map(({ partition }) => key(topic, partition)),
     );
-    const missing = this.#sorted((owned) => {
-      const name = key(owned.topic, owned.partition);
-      return owned.state !== 'lost' && !this.#assignment.has(name) && !mentioned.has(name);
-    });
-    if (missing.length > 0) this.#lose(missing, 'taken', now);
+    const revoked = [...response.taken, ...response.pending_revocation].flatMap(
+      ({ topic, partitions }) => partitions.map((partition) => key(topic, partition)),
+    );
+    const listed = new Set([...assigned, ...revoked]);
+    const unlisted = this.#sorted(
+      (owned) => owned.state !== 'lost' && !listed.has(key(owned.topic, owned.partition)),
+    );
+    if (unlisted.length > 0) this.#lose(unlisted, 'taken', now);
   }
 
   /** Revokes what is not in the newest assignment, and grants what is new in it. */

@@ -6,7 +6,9 @@ import { gunzipSync } from 'node:zlib';
 import { Machine } from '../dist/machine.js';
 
 // The coordinator is plain, accepts statements about partitions, or also asks for preparations.
-const walks = ['member', 'member-partitions', 'member-upcoming'].flatMap((name) => {
+// The last file has every error in every state.
+const files = ['member', 'member-partitions', 'member-upcoming', 'member-errors'];
+const walks = files.flatMap((name) => {
   const file = new URL(`../../vectors/${name}.jsonl.gz`, import.meta.url);
   const lines = gunzipSync(readFileSync(file)).toString().trim().split('\n');
   return lines.map((line) => ({ name, ...JSON.parse(line) }));

@@ -68,8 +68,22 @@ func (m *Machine) capTaken(r *Response, now time.Duration) {
 	}
 }
 
-// takeAssignment stores a newer assignment. What the response does not mention at all is lost.
-func (m *Machine) takeAssignment(r *Response, now time.Duration) {
+// loseUnlisted loses what a newer assignment's response does not list, even while the member leaves.
+func (m *Machine) loseUnlisted(r *Response, now time.Duration) {
+	listed := map[Partition]bool{}
+	for _, t := range r.Assignment {
+		for _, x := range t.Partitions {
+			listed[Partition{t.Topic, x.Number}] = true
+		}
+	}
+	for _, p := range flatten(r.Taken, r.PendingRevocation) {
+		listed[p] = true
+	}
+	m.loseWhere("taken", now, func(o *owned) bool { return o.use != lost && !listed[o.Partition] })
+}
+
+// takeAssignment stores a newer assignment.
+func (m *Machine) takeAssignment(r *Response) {
 	m.seen = r.AssignmentRevision
 	if m.waitsUntil == Never {
 		m.upcoming.take(r.Assignment, r.Upcoming)
@@ -88,14 +102,6 @@ func (m *Machine) takeAssignment(r *Response, now time.Duration) {
 			delete(m.givenUp, p)
 		}
 	}
-	mentioned := map[Partition]bool{}
-	for _, p := range flatten(r.Taken, r.PendingRevocation) {
-		mentioned[p] = true
-	}
-	m.loseWhere("taken", now, func(o *owned) bool {
-		_, isAssigned := m.assignment[o.Partition]
-		return o.use != lost && !isAssigned && !mentioned[o.Partition]
-	})
 }
 
 // applyAssignmentStep revokes what is not in the newest assignment, and grants what is new in it.

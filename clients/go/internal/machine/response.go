@@ -81,9 +81,12 @@ func (m *Machine) accepted(t *ticket, r *Response, now time.Duration) {
 		m.emit(Effect{Kind: Lease, At: deadline})
 	}
 	m.scheduleHeartbeat(t, now)
+	if isNewer {
+		m.loseUnlisted(r, now)
+	}
 	if m.phase == joined {
 		if isNewer {
-			m.takeAssignment(r, now)
+			m.takeAssignment(r)
 		}
 		m.applyAssignmentStep(now)
 	}
@@ -127,11 +130,11 @@ func (m *Machine) refused(t *ticket, p *Problem, now time.Duration) {
 		m.stopStatements()
 		m.scheduleRetry(now, 0)
 	case p.Code == "FENCED_MEMBER_EPOCH":
-		m.loseAll("fenced", now, now, 0)
+		m.rejoin("fenced", now)
 	case p.Code == "FENCED_REMOVED":
-		m.loseAll("removed", now, now, 0)
+		m.rejoin("removed", now)
 	case p.Code == "UNKNOWN_MEMBER" || p.Code == "UNKNOWN_GROUP":
-		m.loseAll("unknownmember", now, now, 0)
+		m.rejoin("unknownmember", now)
 	case p.Code == "FENCED_INCARNATION":
 		m.loseAll("replaced", now, now, replacedRetryMs)
 		m.ResetIncarnation(false)
@@ -151,6 +154,16 @@ func (m *Machine) refused(t *ticket, p *Problem, now time.Duration) {
 		if m.seen > 0 {
 			m.ResetIncarnation(false)
 		}
+	}
+}
+
+// rejoin joins again as soon as the member has stopped. A join that is itself refused backs off,
+// because it can be refused for a whole session.
+func (m *Machine) rejoin(reason string, now time.Duration) {
+	if m.epoch == 0 {
+		m.scheduleRetry(now, 0)
+	} else {
+		m.loseAll(reason, now, now, 0)
 	}
 }
 

@@ -513,9 +513,11 @@ class Machine:
             self._deadline = deadline
             self._effects.append(Lease(deadline))
         self._schedule_heartbeat(ticket, now)
+        if is_newer:
+            self._lose_unlisted(response, now)
         if self._phase == "joined":
             if is_newer:
-                self._take_assignment(response, now)
+                self._take_assignment(response)
             self._apply_assignment_step(now)
         self._confirm_stopped(has_stopped, now)
         self._preparations.note_accepted_reports()
@@ -531,11 +533,11 @@ class Machine:
             self._stop_statements()
             self._schedule_retry(now, None)
         elif code == "FENCED_MEMBER_EPOCH":
-            self._lose_all("fenced", now, now, 0)
+            self._rejoin("fenced", now)
         elif code == "FENCED_REMOVED":
-            self._lose_all("removed", now, now, 0)
+            self._rejoin("removed", now)
         elif code in ("UNKNOWN_MEMBER", "UNKNOWN_GROUP"):
-            self._lose_all("unknown_member", now, now, 0)
+            self._rejoin("unknown_member", now)
         elif code == "FENCED_INCARNATION":
             self._lose_all("replaced", now, now, REPLACED_RETRY_MS)
             self.reset_incarnation()
@@ -556,6 +558,13 @@ class Machine:
             self._lose_all("refused", now, now, REFUSED_RETRY_MS)
             if has_seen_assignment:
                 self.reset_incarnation()
+
+    def _rejoin(self, reason: str, now: int) -> None:
+        """A join that is itself refused backs off: it can be refused for a whole session."""
+        if self._epoch == 0:
+            self._schedule_retry(now, None)
+        else:
+            self._lose_all(reason, now, now, 0)
 
     def _lose_all(self, reason: str, at: int, now: int, rejoin_after_ms: int) -> None:
         self.in_flight = None
@@ -591,31 +600,29 @@ class Machine:
                 self._caps[partition] = at
                 self._effects.append(Cap((partition, owned.token), at))
 
-    def _take_assignment(self, response: Json, now: int) -> None:
-        """Stores a newer assignment. What the response does not mention at all is lost."""
+    def _lose_unlisted(self, response: Json, now: int) -> None:
+        """Loses what a newer assignment's response does not list, even while the member leaves."""
+        listed = set(_tokens(response))
+        listed.update(_partitions(response["taken"]))
+        listed.update(_partitions(response["pending_revocation"]))
+        unlisted = [
+            (partition, owned.token)
+            for partition, owned in sorted(self._owned.items())
+            if owned.state != "lost" and partition not in listed
+        ]
+        if unlisted:
+            self._lose(unlisted, "taken", now)
+
+    def _take_assignment(self, response: Json) -> None:
+        """Stores a newer assignment."""
         self.seen = response["assignment_revision"]
         self._effects += self._preparations.take(response, self._hand_over is None)
-        self._assignment = {
-            (topic["topic"], partition["partition"]): partition["token"]
-            for topic in response["assignment"]
-            for partition in topic["partitions"]
-        }
+        self._assignment = _tokens(response)
         self._given_up = {
             partition: (token, reason)
             for partition, (token, reason) in self._given_up.items()
             if self._assignment.get(partition) == token
         }
-        mentioned = set(_partitions(response["taken"]))
-        mentioned.update(_partitions(response["pending_revocation"]))
-        missing = [
-            (partition, owned.token)
-            for partition, owned in sorted(self._owned.items())
-            if owned.state != "lost"
-            and partition not in self._assignment
-            and partition not in mentioned
-        ]
-        if missing:
-            self._lose(missing, "taken", now)
 
     def _apply_assignment_step(self, now: int) -> None:
         """Revokes what is not in the newest assignment, and grants what is new in it."""
@@ -768,6 +775,15 @@ class Machine:
 
     def _random(self, limit: int) -> int:
         return self.entropy() % max(limit, 1)
+
+
+def _tokens(response: Json) -> dict[Partition, int]:
+    """The fencing token of each partition in a response's assignment."""
+    return {
+        (topic["topic"], partition["partition"]): partition["token"]
+        for topic in response["assignment"]
+        for partition in topic["partitions"]
+    }
 
 
 def _partitions(topics: Iterable[Json]) -> list[Partition]:

@@ -4,6 +4,7 @@
 //! `cargo xtask vectors` writes the files in `clients/vectors/`. To look at some walks: `cargo run -p
 //! baton-client --example vectors -- statements 3`.
 
+pub mod errors;
 mod server;
 mod upcoming;
 
@@ -129,9 +130,51 @@ struct Walk {
     sent: Option<(HeartbeatTicket, HeartbeatRequest)>,
     /// The last response, which can arrive again.
     old: Option<(HeartbeatTicket, HeartbeatResponse)>,
+    /// The random numbers that the machine has drawn since the last recorded step.
+    drawn: Arc<Mutex<Vec<u64>>>,
+    /// The line of the file.
+    recording: Value,
 }
 
 impl Walk {
+    fn new(seed: u64, rng: Rng, config: Config, kind: Kind) -> Walk {
+        let drawn: Arc<Mutex<Vec<u64>>> = Arc::default();
+        let (log, mut entropy) = (drawn.clone(), Rng(seed ^ 0x00ab_cdef));
+        let config_json = config_json(&config);
+        let machine = MemberStateMachine::new(
+            config,
+            Box::new(move || {
+                let value = entropy.next() >> 32;
+                log.lock().expect("no thread has panicked").push(value);
+                u128::from(value)
+            }),
+        );
+        let random = take(&drawn);
+        Walk {
+            rng,
+            machine,
+            server: Server::new(kind),
+            now: 1_000 * MS,
+            calls: Vec::new(),
+            used: BTreeMap::new(),
+            preparing: Vec::new(),
+            sent: None,
+            old: None,
+            drawn,
+            recording: json!({"seed": seed, "config": config_json, "random": random, "steps": []}),
+        }
+    }
+
+    /// Records a step with all that followed from it.
+    fn record(&mut self, mut step: Value) {
+        step["effects"] = json!(self.effects());
+        let wakeup = self.machine.next_wakeup();
+        step["wakeup"] = if wakeup == u64::MAX { json!(null) } else { json!(wakeup) };
+        step["can_leave"] = json!(self.machine.can_leave());
+        step["random"] = json!(take(&self.drawn));
+        self.recording["steps"].as_array_mut().expect("it is a list").push(step);
+    }
+
     fn pass_time(&mut self) {
         let waiting = self.sent.is_some();
         let r = &mut self.rng;
@@ -163,21 +206,20 @@ impl Walk {
             1..=4 => Some(self.send()),
             5..=7 => self.receive(),
             8 if self.calls.is_empty() => None,
-            8 => {
-                let (callback, g) = self.calls.remove(0);
-                self.machine.callback_finished(callback, &g, now);
-                let callback = format!("{callback:?}").to_lowercase();
-                let granted = granted(&g);
-                Some(json!({
-                    "do": "finished", "now": now, "callback": callback, "granted": granted
-                }))
-            }
+            8 => Some(self.finish_callback(0)),
             _ if self.server.asked.is_some() && self.rng.chance(75) => self.report_prepared(),
             _ if self.server.asked.is_some() && self.rng.chance(25) => Some(self.hand_over()),
             _ if self.server.statements && self.rng.chance(40) => self.give_up(),
             _ if self.rng.chance(if self.server.statements { 8 } else { 2 }) => Some(self.leave()),
             _ => None,
         }
+    }
+
+    fn finish_callback(&mut self, index: usize) -> Value {
+        let (callback, g) = self.calls.remove(index);
+        self.machine.callback_finished(callback, &g, self.now);
+        let callback = format!("{callback:?}").to_lowercase();
+        json!({"do": "finished", "now": self.now, "callback": callback, "granted": granted(&g)})
     }
 
     fn leave(&mut self) -> Value {
@@ -223,37 +265,40 @@ impl Walk {
         } else {
             self.sent.take()?
         };
-        let (outcome, v) = match (r.below(20), &self.old) {
+        let outcome = match (r.below(20), &self.old) {
             (0, _) => {
                 self.server.answer(&body, r);
-                (HeartbeatOutcome::NoAnswer, json!(null))
+                HeartbeatOutcome::NoAnswer
             }
-            (1, _) => (HeartbeatOutcome::NoAnswer, json!(null)),
+            (1, _) => HeartbeatOutcome::NoAnswer,
             (2, _) => {
                 let (code, retriable) = CODES[r.below(8) as usize];
                 let mut p = Problem::new(code, "");
                 p.retriable = retriable;
                 p.retry_after_ms = r.chance(50).then(|| r.below(3_000));
-                let v = json!({"problem": {
-                    "code": p.code, "retriable": p.retriable, "retry_after_ms": p.retry_after_ms
-                }});
-                (HeartbeatOutcome::Refused(p), v)
+                HeartbeatOutcome::Refused(p)
             }
-            (3, Some((_, again))) => {
-                let v = json!({"response": again});
-                (HeartbeatOutcome::Accepted(Box::new(again.clone())), v)
-            }
+            (3, Some((_, again))) => HeartbeatOutcome::Accepted(Box::new(again.clone())),
             _ => {
                 let mut answer = self.server.answer(&body, r);
                 self.server.asked.iter().for_each(|asked| asked.add_to(&mut answer));
                 self.old = Some((ticket, answer.clone()));
-                let v = json!({"response": answer});
-                (HeartbeatOutcome::Accepted(Box::new(answer)), v)
+                HeartbeatOutcome::Accepted(Box::new(answer))
             }
         };
+        Some(self.deliver(ticket, outcome))
+    }
+
+    fn deliver(&mut self, ticket: HeartbeatTicket, outcome: HeartbeatOutcome) -> Value {
+        let recorded = match &outcome {
+            HeartbeatOutcome::NoAnswer => json!(null),
+            HeartbeatOutcome::Accepted(response) => json!({"response": response}),
+            HeartbeatOutcome::Refused(p) => json!({"problem": {
+                "code": p.code, "retriable": p.retriable, "retry_after_ms": p.retry_after_ms
+            }}),
+        };
         self.machine.handle_response(ticket, outcome, self.now);
-        let ticket = ticket.number;
-        Some(json!({"do": "response", "now": self.now, "ticket": ticket, "outcome": v}))
+        json!({"do": "response", "now": self.now, "ticket": ticket.number, "outcome": recorded})
     }
 
     /// The effects of the last step.
@@ -276,43 +321,26 @@ impl Walk {
     }
 }
 
+fn take(drawn: &Mutex<Vec<u64>>) -> Vec<u64> {
+    std::mem::take(&mut *drawn.lock().expect("no thread has panicked"))
+}
+
 pub fn walk(seed: u64, steps: usize, kind: Kind) -> Value {
     let mut rng = Rng(seed);
-    let drawn: Arc<Mutex<Vec<u64>>> = Arc::default();
-    let (log, mut entropy) = (drawn.clone(), Rng(seed ^ 0x00ab_cdef));
     let config = config(&mut rng);
-    let config_json = config_json(&config);
-    let machine = MemberStateMachine::new(
-        config,
-        Box::new(move || {
-            let value = entropy.next() >> 32;
-            log.lock().expect("no thread has panicked").push(value);
-            u128::from(value)
-        }),
-    );
-    let take = || std::mem::take(&mut *drawn.lock().expect("no thread has panicked"));
-    let first = take();
-    let server = Server::new(kind);
-    let (calls, preparing, used, now) = (Vec::new(), Vec::new(), BTreeMap::new(), 1_000 * MS);
-    let mut w = Walk { rng, machine, server, now, calls, used, preparing, sent: None, old: None };
-    let mut out = Vec::new();
+    let mut w = Walk::new(seed, rng, config, kind);
     for _ in 0..steps {
         if w.rng.chance(25) {
             w.server.change(&mut w.rng);
         }
         w.pass_time();
-        let Some(mut step) = w.step() else { continue };
-        step["effects"] = json!(w.effects());
-        let wakeup = w.machine.next_wakeup();
-        step["wakeup"] = if wakeup == u64::MAX { json!(null) } else { json!(wakeup) };
-        step["can_leave"] = json!(w.machine.can_leave());
-        step["random"] = json!(take());
-        out.push(step);
+        let Some(step) = w.step() else { continue };
+        w.record(step);
         if w.machine.can_leave() {
             break;
         }
     }
-    json!({"seed": seed, "config": config_json, "random": first, "steps": out})
+    w.recording
 }
 
 /// The lines of a file in `clients/vectors/`.
@@ -326,6 +354,7 @@ fn main() {
     let kind = match args.next().as_deref() {
         Some("statements") => Kind::Statements,
         Some("upcoming") => Kind::Upcoming,
+        Some("errors") => return errors::walks().for_each(|walk| println!("{walk}")),
         _ => Kind::Plain,
     };
     let count = args.next().and_then(|n| n.parse().ok()).unwrap_or(WALKS);

@@ -90,6 +90,10 @@ impl Walk {
 
     pub fn hand_over(&mut self) -> Value {
         let (can_work_ms, finish_ms) = (self.rng.below(12_000), self.rng.below(3_000));
+        self.hand_over_within(can_work_ms, finish_ms)
+    }
+
+    pub fn hand_over_within(&mut self, can_work_ms: u64, finish_ms: u64) -> Value {
         self.machine.hand_over(can_work_ms, finish_ms, self.now);
         json!({
             "do": "hand_over", "now": self.now, "can_work_ms": can_work_ms, "finish_ms": finish_ms

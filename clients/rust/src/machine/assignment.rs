@@ -39,35 +39,31 @@ impl MemberStateMachine {
         }
     }
 
-    /// Stores a newer assignment and starts to apply it. Partitions that the response does not
-    /// mention at all are lost immediately.
-    pub(super) fn take_assignment(&mut self, r: HeartbeatResponse, now: Nanos) {
-        let mentioned: BTreeSet<Partition> =
-            partitions(&r.pending_revocation).chain(partitions(&r.taken)).collect();
-        self.seen = r.assignment_revision;
-        self.take_upcoming(&r);
-        self.assignment = r
-            .assignment
-            .into_iter()
-            .flatten()
-            .flat_map(|t| {
-                t.partitions
-                    .into_iter()
-                    .map(move |p| (Partition::new(t.topic.clone(), p.partition), p.token))
-            })
+    /// Loses the partitions that a response with a newer assignment does not list at all, even while
+    /// the member leaves. The response does not renew their lease (`safety.md` 9).
+    pub(super) fn lose_unlisted(&mut self, r: &HeartbeatResponse, now: Nanos) {
+        let listed: BTreeSet<Partition> = grants(r)
+            .map(|(p, _)| p)
+            .chain(partitions(&r.pending_revocation))
+            .chain(partitions(&r.taken))
             .collect();
-        self.statements.given_up.retain(|p, (token, _)| self.assignment.get(p) == Some(token));
-        let missing: Vec<Granted> = self
+        let unlisted: Vec<Granted> = self
             .owned
             .iter()
-            .filter(|(p, o)| {
-                o.state != Use::Lost && !self.assignment.contains_key(*p) && !mentioned.contains(*p)
-            })
+            .filter(|(p, o)| o.state != Use::Lost && !listed.contains(*p))
             .map(|(p, o)| (p.clone(), o.token))
             .collect();
-        if !missing.is_empty() {
-            self.lose(missing, StopReason::Taken, now);
+        if !unlisted.is_empty() {
+            self.lose(unlisted, StopReason::Taken, now);
         }
+    }
+
+    /// Stores a newer assignment and starts to apply it.
+    pub(super) fn take_assignment(&mut self, r: HeartbeatResponse, now: Nanos) {
+        self.seen = r.assignment_revision;
+        self.take_upcoming(&r);
+        self.assignment = grants(&r).collect();
+        self.statements.given_up.retain(|p, (token, _)| self.assignment.get(p) == Some(token));
         self.apply_assignment_step(now);
     }
 
@@ -126,6 +122,12 @@ impl MemberStateMachine {
         }
         self.effects.push_back(Effect::Lose { granted, reason, at });
     }
+}
+
+fn grants(r: &HeartbeatResponse) -> impl Iterator<Item = Granted> + '_ {
+    r.assignment.iter().flatten().flat_map(|t| {
+        t.partitions.iter().map(|p| (Partition::new(t.topic.clone(), p.partition), p.token))
+    })
 }
 
 pub(super) fn partitions(topics: &[TopicPartitions]) -> impl Iterator<Item = Partition> + '_ {

@@ -413,7 +413,7 @@ fn a_leaving_member_stops_all_partitions_and_accepts_no_new_ones() {
     let b = heartbeat(&mut m, 200);
     assert_eq!((b.body.assignment_revision, owned(&b)), (Some(10), vec![0, 1]));
     assert_eq!(
-        accept(&mut m, b.ticket, ok(2, 11, &[(1, 6), (2, 9)], &[]), 210),
+        accept(&mut m, b.ticket, ok(2, 11, &[(1, 6), (2, 9)], &[0]), 210),
         vec![Effect::Lease { deadline: 1_200 * MS }]
     );
     m.callback_finished(Callback::Revoke, &[(p(0), 5), (p(1), 6)], 300 * MS);

@@ -29,4 +29,31 @@ fn recorded_steps_are_up_to_date() {
             assert!(same, "{name}: the state machine has changed; run `cargo xtask vectors`");
         }
     }
+    let errors: Vec<String> = generator::errors::walks().map(|walk| walk.to_string()).collect();
+    let same = recorded("member-errors") == errors;
+    assert!(same, "the state machine or the error codes have changed; run `cargo xtask vectors`");
+}
+
+/// Only the first join after a lost membership may follow an error at once.
+#[test]
+fn no_error_in_any_state_causes_requests_without_a_pause() {
+    const SHORTEST_PAUSE_NS: u64 = 25_000_000;
+    let mut pauses = 0;
+    for walk in generator::errors::walks() {
+        let (mut failed_at, mut was_member) = (None, false);
+        for step in walk["steps"].as_array().unwrap() {
+            let now = step["now"].as_u64().unwrap();
+            if step["do"] == "response" && step["outcome"]["response"].is_null() {
+                failed_at = Some(now);
+            }
+            let Some(epoch) = step["returns"]["body"]["member_epoch"].as_u64() else { continue };
+            let rejoins = was_member && epoch == 0;
+            if let Some(failed_at) = failed_at.filter(|_| !rejoins) {
+                assert!(now - failed_at >= SHORTEST_PAUSE_NS, "{}: {step}", walk["case"]);
+                pauses += 1;
+            }
+            was_member = epoch > 0;
+        }
+    }
+    assert!(pauses > 1_000, "only {pauses} pauses were checked");
 }

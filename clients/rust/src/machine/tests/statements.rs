@@ -122,3 +122,27 @@ fn an_older_server_that_refuses_the_fields_ends_nothing() {
     let b = heartbeat(&mut m, 400);
     assert_eq!((b.body.obeys_taken, owned(&b)), (false, vec![0, 1]));
 }
+
+#[test]
+fn a_leaving_member_loses_only_what_the_response_no_longer_lists() {
+    for states in [false, true] {
+        let respond = |r| if states { accepting(r) } else { r };
+        let mut m = if states { stating() } else { joined(|_| {}) };
+        m.leave_within(25_000, 140 * MS);
+        effects(&mut m);
+        let b = heartbeat(&mut m, 230);
+        let e = accept(&mut m, b.ticket, respond(ok(2, 11, &[(0, 5)], &[1])), 240);
+        assert_eq!(e, vec![Effect::Lease { deadline: 1_230 * MS }], "both may finish their work");
+
+        let b = heartbeat(&mut m, 340);
+        let e = accept(&mut m, b.ticket, respond(ok(2, 12, &[], &[1])), 350);
+        let lost =
+            Effect::Lose { granted: vec![(p(0), 5)], reason: StopReason::Taken, at: 350 * MS };
+        assert_eq!(e, vec![Effect::Lease { deadline: 1_340 * MS }, lost]);
+        m.callback_finished(Callback::Revoke, &[(p(0), 5), (p(1), 6)], 360 * MS);
+        assert_eq!(effects(&mut m), vec![Effect::Stop(vec![(p(1), 6)])]);
+        assert!(!m.can_leave());
+        m.callback_finished(Callback::Lost, &[(p(0), 5)], 370 * MS);
+        assert!(m.can_leave());
+    }
+}

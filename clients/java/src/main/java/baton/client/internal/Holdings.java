@@ -121,8 +121,17 @@ final class Holdings {
     return true;
   }
 
-  /** Stores a newer assignment. What the response does not mention at all is lost. */
-  void take(Json response, long now) {
+  /** Loses what a newer assignment's response does not list, even while the member leaves. */
+  void loseUnlisted(Json response, long now) {
+    Set<Partition> listed = Partition.listed(response, "taken", "pending_revocation");
+    for (Json topic : response.list("assignment")) {
+      topic.list("partitions").forEach(entry -> listed.add(Partition.of(topic, entry)));
+    }
+    lose("taken", now, o -> !listed.contains(o.grant.partition()));
+  }
+
+  /** Stores a newer assignment. */
+  void take(Json response) {
     assignment.clear();
     for (Json topic : response.list("assignment")) {
       for (Json entry : topic.list("partitions")) {
@@ -131,9 +140,6 @@ final class Holdings {
       }
     }
     givenUp.entrySet().removeIf(e -> !isAssigned(e.getKey(), e.getValue().token));
-    Set<Partition> mentioned = Partition.listed(response, "taken", "pending_revocation");
-    mentioned.addAll(assignment.keySet());
-    lose("taken", now, o -> !mentioned.contains(o.grant.partition()));
   }
 
   /** Revokes what is not in the newest assignment, and grants what is new in it. */

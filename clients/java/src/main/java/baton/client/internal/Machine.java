@@ -215,11 +215,14 @@ public final class Machine {
       effects.add(Effect.of(Kind.LEASE, List.of(), deadline, null));
     }
     due = max(t.sentAt + (intervalMs - random(intervalMs / 10 + 1)) * MS, now);
+    if (isNewer) {
+      holdings.loseUnlisted(r, now);
+    }
     if (phase == Phase.JOINED) {
       if (isNewer) {
         seen = revision;
         upcomings.take(r.list("assignment"), waitsUntil == NEVER ? r.list("upcoming") : List.of());
-        holdings.take(r, now);
+        holdings.take(r);
       }
       applyAssignment(now);
     }
@@ -262,9 +265,9 @@ public final class Machine {
       return;
     }
     switch (code) {
-      case "FENCED_MEMBER_EPOCH" -> loseAll("fenced", now, now, 0);
-      case "FENCED_REMOVED" -> loseAll("removed", now, now, 0);
-      case "UNKNOWN_MEMBER", "UNKNOWN_GROUP" -> loseAll("unknownmember", now, now, 0);
+      case "FENCED_MEMBER_EPOCH" -> rejoin("fenced", now);
+      case "FENCED_REMOVED" -> rejoin("removed", now);
+      case "UNKNOWN_MEMBER", "UNKNOWN_GROUP" -> rejoin("unknownmember", now);
       case "FENCED_INCARNATION" -> {
         loseAll("replaced", now, now, RETRY_MAX_MS);
         resetIncarnation(false);
@@ -289,6 +292,15 @@ public final class Machine {
           resetIncarnation(false);
         }
       }
+    }
+  }
+
+  /** A join that is itself refused backs off, because it can be refused for a whole session. */
+  private void rejoin(String reason, long now) {
+    if (epoch == 0) {
+      scheduleRetry(now, 0);
+    } else {
+      loseAll(reason, now, now, 0);
     }
   }
 

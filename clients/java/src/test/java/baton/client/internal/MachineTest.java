@@ -27,7 +27,7 @@ class MachineTest {
   private Machine machine;
 
   @ParameterizedTest
-  @ValueSource(strings = {"member", "member-partitions", "member-upcoming"})
+  @ValueSource(strings = {"member", "member-partitions", "member-upcoming", "member-errors"})
   void stepsEqualThoseOfTheRustLibrary(String name) throws IOException {
     try (var in = new GZIPInputStream(new FileInputStream("../vectors/" + name + ".jsonl.gz"))) {
       List<String> walks = new String(in.readAllBytes(), UTF_8).lines().toList();
