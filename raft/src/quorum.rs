@@ -3,8 +3,8 @@
 //!
 //! The leader knows it from the replies to its messages. A follower cannot conclude it from its own
 //! contact with the leader: of five voters, the leader and one follower are no quorum. The leader
-//! therefore adds the age of its last quorum and the ready voters to every heartbeat. This is for
-//! reports only. Leases and elections do not depend on it.
+//! therefore adds the age of its last quorum and the ready voters to every heartbeat. Reports use
+//! both, and a node's election backoff ends when a leader has a quorum. Leases depend on neither.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, OnceLock, PoisonError};
