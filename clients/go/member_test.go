@@ -56,8 +56,18 @@ func serverBinary(t *testing.T) string {
 	if _, err := os.Stat(binary); err != nil && os.Getenv("BATON_NO_SKIPS") == "" {
 		t.Skip("needs the server: run `cargo build`, or set BATON")
 	}
+	if output, err := rebuildServer(); err != nil {
+		t.Fatalf("cannot build the server: %v\n%s", err, output)
+	}
 	return binary
 }
+
+// rebuildServer keeps the tests from using a server from an older commit.
+var rebuildServer = sync.OnceValues(func() ([]byte, error) {
+	cargo := exec.Command("cargo", "build", "--quiet", "-p", "baton-server")
+	cargo.Dir = filepath.Join("..", "..")
+	return cargo.CombinedOutput()
+})
 
 // A timeout runs no cleanup, so on Linux these make the node die with the thread that starts it.
 var nodeAttributes syscall.SysProcAttr

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from testkit import ROOT, baton_path
+from testkit import ROOT, baton_path, rebuild
 
 CLIENTS = ROOT / "clients"
 WORKERS = Path(__file__).parent / "workers"
@@ -148,6 +148,8 @@ def install_rust(example, folder):
         raise Unavailable(
             f"Rust is not tested: run `cargo build -p baton-client --example {example}`"
         )
+    if not os.environ.get("BATON"):
+        rebuild("-p", "baton-client", "--example", example)
     return Installation(folder, [shutil.copy(built, folder)])
 
 

@@ -4,9 +4,11 @@ import os
 import random
 import shutil
 import socket
+import subprocess
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
+from functools import cache
 from itertools import chain, repeat
 from pathlib import Path
 from typing import TypeVar
@@ -23,9 +25,21 @@ _locks = ExitStack()
 
 def baton_path() -> Path:
     """Where the server binary is expected. The other Rust programs are next to it."""
+    if name := os.environ.get("BATON"):
+        return Path(shutil.which(name) or name).absolute()
     built = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug" / "baton"
-    name = os.environ.get("BATON") or str(built)
-    return Path(shutil.which(name) or name).absolute()
+    if built.exists():
+        rebuild("-p", "baton-server")
+    return built
+
+
+@cache
+def rebuild(*selection: str) -> None:
+    """Brings a Rust program up to date, so that no test uses one from an older commit."""
+    # With the variables that `cargo run` sets, cargo would compile some dependencies again.
+    inherited = ("CARGO_PKG_", "CARGO_MANIFEST_")
+    environment = {k: v for k, v in os.environ.items() if not k.startswith(inherited)}
+    subprocess.run(["cargo", "build", "--quiet", *selection], cwd=ROOT, env=environment, check=True)
 
 
 def wait_until(

@@ -1,4 +1,4 @@
-// Generated. Do not edit: run `cargo build && BLESS=1 cargo test -p baton-xtask reference`.
+// Generated. Do not edit: run `BLESS=1 cargo test -p baton-xtask reference`.
 // A node of an earlier version omits the fields added since.
 
 export type AssignedPartition = {

@@ -1,5 +1,5 @@
 //! Generates the reference pages and the dashboard's types from the built server, and fails if one
-//! is stale. To rewrite them: `cargo build && BLESS=1 cargo test -p baton-xtask reference`.
+//! is stale. To rewrite them: `BLESS=1 cargo test -p baton-xtask reference`.
 
 mod commands;
 mod errors;
@@ -11,17 +11,13 @@ mod program;
 mod settings;
 mod typescript;
 
-use crate::skip;
 use anyhow::{Result, bail};
 use std::{env, fs};
 
-const BLESS: &str = "cargo build && BLESS=1 cargo test -p baton-xtask reference";
+const BLESS: &str = "BLESS=1 cargo test -p baton-xtask reference";
 const COLUMNS: usize = 100;
 
 fn compare(name: &str, generate: fn() -> Result<String>) -> Result<()> {
-    if let Err(missing) = baton_process_tests::launcher::find_baton() {
-        return skip(&format!("{name} is not compared: {missing}"));
-    }
     let warning = format!("Generated. Do not edit: run `{BLESS}`.");
     let (folder, header) = match name.ends_with(".ts") {
         true => ("dashboard/src", format!("// {warning}\n")),

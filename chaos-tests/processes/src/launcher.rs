@@ -1,7 +1,7 @@
 //! Starts `baton` and other programs for tests. Every process dies with the thread that started it,
 //! and every wait has a deadline.
 
-use baton_testkit::{PATIENCE, try_eventually};
+use baton_testkit::{PATIENCE, try_eventually, without_package, workspace_root};
 use std::{
     env,
     ffi::OsStr,
@@ -12,6 +12,7 @@ use std::{
     path::{self, Path, PathBuf},
     process::{Child, Command, ExitStatus, Output, Stdio},
     sync::{
+        LazyLock,
         atomic::{AtomicU32, Ordering},
         mpsc::{Receiver, channel},
     },
@@ -31,11 +32,18 @@ pub(crate) fn sibling(name: &str) -> PathBuf {
 }
 
 /// The server binary: the file in the variable `BATON`, or else `baton` from the same build as the
-/// running executable.
+/// running executable. A test first brings that file up to date.
 pub fn find_baton() -> io::Result<PathBuf> {
     // The tutorials set `BATON` to the checkout.
     let chosen = env::var_os("BATON").filter(|path| !path.is_empty() && !Path::new(path).is_dir());
-    let path = chosen.map_or_else(|| Ok(sibling("baton")), path::absolute)?;
+    let path = match chosen {
+        Some(path) => path::absolute(path)?,
+        None => {
+            static BUILT: LazyLock<Result<(), String>> = LazyLock::new(build_server_for_test);
+            BUILT.clone().map_err(io::Error::other)?;
+            sibling("baton")
+        }
+    };
     if path.is_file() {
         return Ok(path);
     }
@@ -44,6 +52,27 @@ pub fn find_baton() -> io::Result<PathBuf> {
         "{} is missing; run `cargo build{profile} -p baton-server`, or set BATON to the binary",
         path.display()
     )))
+}
+
+/// Cargo builds the server only for the tests of its own package. Any other test would find
+/// whichever server was built last.
+fn build_server_for_test() -> Result<(), String> {
+    let executable = env::current_exe().map_err(|e| e.to_string())?;
+    let is_test = executable.parent().is_some_and(|dir| dir.ends_with("deps"));
+    if !is_test || env::var_os("CARGO_BIN_EXE_baton").is_some() {
+        return Ok(());
+    }
+    let profile_dir = executable.ancestors().nth(2).ok_or("the test is outside a build")?;
+    let profile = profile_dir.file_name().filter(|name| *name != "debug");
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    without_package(&mut cargo).args(["build", "--quiet", "-p", "baton-server", "--profile"]);
+    cargo.arg(profile.unwrap_or("dev".as_ref()));
+    cargo.arg("--target-dir").arg(profile_dir.with_file_name("")).current_dir(workspace_root());
+    let built = cargo.output().map_err(|e| format!("cannot start cargo to build the server: {e}"))?;
+    if built.status.success() {
+        return Ok(());
+    }
+    Err(format!("cannot build the server:\n{}", String::from_utf8_lossy(&built.stderr)))
 }
 
 /// Like [`find_baton`], but panics if the binary is missing.

@@ -1,5 +1,5 @@
 // What all tests in JavaScript share, including the dashboard's. It imports no package.
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { randomInt } from 'node:crypto';
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
@@ -16,6 +16,11 @@ const built = resolve(root, process.env.CARGO_TARGET_DIR ?? 'target', 'debug/bat
 /** Why the tests with a server cannot run; false if they can. */
 export const missing =
   !process.env.BATON && !existsSync(built) && 'they need a server: run `cargo build`, or set BATON';
+
+// No test may use a server from an older commit.
+if (!process.env.BATON && !missing) {
+  execFileSync('cargo', ['build', '--quiet', '-p', 'baton-server'], { cwd: root });
+}
 
 /** Polls `condition` until it returns a truthy value, and returns that value. */
 export async function until(condition, seconds = 60) {
