@@ -114,6 +114,18 @@ impl Default for RaftConfig {
 const DRIFT_PERCENT: u64 = 5;
 
 impl RaftConfig {
+    /// Multiplies the election timeouts, the leader lease and the restart guard. With longer ones,
+    /// a test's leader stays in place on a busy machine.
+    pub fn with_timers_scaled(self, factor: u64) -> RaftConfig {
+        RaftConfig {
+            election_min_ms: factor * self.election_min_ms,
+            election_max_ms: factor * self.election_max_ms,
+            lease_age_ms: factor * self.lease_age_ms,
+            guard_ms: factor * self.guard_ms,
+            ..self
+        }
+    }
+
     /// Verifies that the lease and the restart guard leave room for clock drift.
     pub(crate) fn check_drift_margins(&self) -> Result<(), RaftStartError> {
         let (slow, fast) = (100 - DRIFT_PERCENT, 100 + DRIFT_PERCENT);

@@ -56,7 +56,7 @@ async fn start_nodes(count: u64, others: &[String]) -> (Vec<NodeGroups>, Arc<Fak
             shards: 1,
             directory: Node::random_id(),
             segment_bytes: 1 << 20,
-            raft: RaftConfig { listen, secret, ..RaftConfig::default() },
+            raft: RaftConfig { listen, secret, ..RaftConfig::default().with_timers_scaled(3) },
             limits: limits.clone(),
             ..NodeConfig::default()
         };

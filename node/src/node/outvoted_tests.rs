@@ -126,7 +126,7 @@ async fn start_cluster() -> [Host; 3] {
             secret: "secret".into(),
             refusal_store: Arc::new(Verdicts::default()),
             snapshot_every: 10,
-            ..RaftConfig::default()
+            ..RaftConfig::default().with_timers_scaled(3)
         };
         let config = NodeConfig {
             node,

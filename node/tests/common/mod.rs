@@ -38,6 +38,8 @@ impl Disks {
 pub struct NodeHarness {
     /// See [`NodeConfig::place_shards`].
     pub place_shards: bool,
+    /// How much longer the Raft timers are than in production. A test of timing sets this to 1.
+    pub timer_scale: u64,
     /// Changes the configuration of each node.
     pub configure: Box<dyn Fn(&mut NodeConfig) + Send + Sync>,
     pub peers: BTreeMap<u64, String>,
@@ -50,6 +52,7 @@ impl NodeHarness {
     pub fn stopped(n: u64) -> NodeHarness {
         NodeHarness {
             place_shards: true,
+            timer_scale: 3,
             configure: Box::new(|_| {}),
             peers: reserve_peers(n),
             disks: (1..=n).map(|id| (id, Disks::new())).collect(),
@@ -92,7 +95,7 @@ impl NodeHarness {
             raft: RaftConfig {
                 listen: self.peers[&id].clone(),
                 secret: "secret".into(),
-                ..RaftConfig::default()
+                ..RaftConfig::default().with_timers_scaled(self.timer_scale)
             },
             ..NodeConfig::default()
         };

@@ -29,13 +29,9 @@ impl Cluster {
             node: id,
             listen: self.addresses[&id].clone(),
             secret: "test secret".into(),
-            election_min_ms: 500,
-            election_max_ms: 1000,
-            lease_age_ms: 800,
-            guard_ms: 1106,
             snapshot_every: 20,
             checkpoint_ms: 200,
-            ..RaftConfig::default()
+            ..RaftConfig::default().with_timers_scaled(3)
         }
     }
 

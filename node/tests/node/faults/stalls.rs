@@ -9,6 +9,7 @@ use tokio::runtime::{Builder, Handle};
 /// Node 3 runs on `runtime`, and leads a shard.
 async fn start(runtime: &Handle) -> NodeHarness {
     let mut w = NodeHarness::stopped(3);
+    w.timer_scale = 1;
     w.configure = Box::new(|config| config.stall_ms = if config.node == 3 { 800 } else { 60_000 });
     let w = w.start_stopped(&[Handle::current(), Handle::current(), runtime.clone()]).await;
     declare(w.any(0), 6).await;
