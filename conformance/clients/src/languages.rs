@@ -279,29 +279,34 @@ pub fn go_module(client: &str) -> String {
     format!("github.com/{owner}/{client}@v{}", version(client))
 }
 
+const GO_MEMBER_FILES: [&str; 3] = ["member.go", "kafka_go.go", "transactions.go"];
+
 fn go_program() -> Result<PathBuf> {
-    build_go("go", &sources(), &["member.go", "kafka_go.go", "transactions.go"])
+    build_go("go", &sources(), &GO_MEMBER_FILES)
 }
 
-/// Lints the Go members. They have no module until they are built.
+/// Lints the Go members, which have no module in the repository.
 pub fn vet_go() -> Result<()> {
-    let module = go_program()?.with_file_name("");
-    succeed(Command::new("go").current_dir(module).args(["vet", "."]))
+    go_module_with("go-vet", &sources(), &GO_MEMBER_FILES, &["vet", "."]).map(drop)
 }
 
 fn build_go(name: &str, folder: &Path, files: &[&str]) -> Result<PathBuf> {
+    Ok(go_module_with(name, folder, files, &["build", "-o", "member", "."])?.join("member"))
+}
+
+/// Creates a module from these files, and runs a command of `go` in it. Returns its directory.
+fn go_module_with(name: &str, folder: &Path, files: &[&str], command: &[&str]) -> Result<PathBuf> {
     let modules = ["franz-go", "sarama", "kafka-go"].map(go_module);
     let texts = files.iter().map(|file| fs::read_to_string(folder.join(file)));
     let texts = texts.collect::<Result<Vec<_>, _>>()?;
-    let dir = installed(name, &format!("{modules:?}{texts:?}"), |dir| {
+    installed(name, &format!("{modules:?}{texts:?}"), |dir| {
         let go = |args: &[&str]| succeed(Command::new("go").current_dir(dir).args(args));
         files.iter().zip(&texts).try_for_each(|(file, text)| fs::write(dir.join(file), text))?;
         fs::write(dir.join("go.mod"), "module member\n")?;
         go(&["get", &modules[0], &modules[1], &modules[2]])?;
         go(&["mod", "tidy"])?;
-        go(&["build", "-o", "member", "."])
-    })?;
-    Ok(dir.join("member"))
+        go(command)
+    })
 }
 
 fn node(script: &Path) -> Command {

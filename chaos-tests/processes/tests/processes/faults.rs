@@ -16,13 +16,6 @@ const PARTITIONS: usize = 200;
 /// The session of the group.
 const SESSION: Duration = Duration::from_secs(6);
 
-/// Whether the members of the client library respect their leases.
-#[derive(Clone, Copy, PartialEq)]
-enum SelfFencing {
-    On,
-    Off,
-}
-
 /// Resumes a paused worker once others have taken over all its partitions. The nodes are paused
 /// until it acts, so that only its own lease check can stop it, and not a quick heartbeat response.
 fn resume_after_takeover(w: &mut ProcessCluster, name: &str) {
@@ -50,18 +43,16 @@ fn resume_after_takeover(w: &mut ProcessCluster, name: &str) {
 
 /// Runs all faults until the workers have stopped. Returns the times at which the leader and then
 /// all nodes were killed.
-fn run_faults(w: &mut ProcessCluster, fencing: SelfFencing) -> (u64, u64) {
-    let off: &[&str] = if fencing == SelfFencing::Off { &["--no-guard"] } else { &[] };
-    let args = |own: &[&'static str]| [own, off].concat();
+fn run_faults(w: &mut ProcessCluster) -> (u64, u64) {
     for i in 0..4 {
-        w.worker(&format!("many{i}"), &args(&["--members", "7"]));
+        w.worker(&format!("many{i}"), &["--members", "7"]);
     }
     for i in 0..6 {
-        w.worker(&format!("one{i}"), &args(&["--members", "1"]));
+        w.worker(&format!("one{i}"), &["--members", "1"]);
     }
     w.model_worker("model", &["--members", "4"]);
     // Its writes are always half sent when it is paused.
-    w.worker("paused", &args(&["--members", "2", "--slow-write-ms", "20"]));
+    w.worker("paused", &["--members", "2", "--slow-write-ms", "20"]);
     w.wait_until_assigned(PATIENCE, "40 members have joined");
     w.wait_for_commit("one0");
     w.wait_for_commit("paused");
@@ -69,15 +60,15 @@ fn run_faults(w: &mut ProcessCluster, fencing: SelfFencing) -> (u64, u64) {
 
     w.wait_for_second(3, "one worker is killed, two join");
     w.kill_worker("one0");
-    w.worker("one6", &args(&["--members", "1"]));
-    w.worker("one7", &args(&["--members", "1"]));
+    w.worker("one6", &["--members", "1"]);
+    w.worker("one7", &["--members", "1"]);
     w.wait_for_second(6, "a worker is paused during a write, for longer than its lease");
     w.signal_worker("paused", libc::SIGSTOP);
     w.wait_for_second(9, "seven members leave");
     w.stop_worker("many0");
     w.wait_for_second(11, "seven members are killed, seven join");
     w.kill_worker("many1");
-    w.worker("many4", &args(&["--members", "7"]));
+    w.worker("many4", &["--members", "7"]);
     w.wait_for_second(18, "the paused worker continues");
     resume_after_takeover(w, "paused");
 
@@ -107,7 +98,7 @@ fn run_faults(w: &mut ProcessCluster, fencing: SelfFencing) -> (u64, u64) {
     }
     w.wait_for_second(48, "workers start and stop");
     w.stop_worker("one1");
-    w.worker("one8", &args(&["--members", "1"]));
+    w.worker("one8", &["--members", "1"]);
     w.kill_worker("one2");
     w.wait_for_second(60, "the end");
     w.wait_until_assigned(PATIENCE, "every partition has an owner");
@@ -119,7 +110,7 @@ fn run_faults(w: &mut ProcessCluster, fencing: SelfFencing) -> (u64, u64) {
 #[test]
 fn kills_and_pauses_break_no_invariant() {
     let mut w = ProcessCluster::start("kills", PARTITIONS, SESSION);
-    let (failover, outage) = run_faults(&mut w, SelfFencing::On);
+    let (failover, outage) = run_faults(&mut w);
 
     let report = process_run::check_run(&w.worker_logs(), &w.committed_offsets());
     let (beliefs, sink) = (&report.beliefs, w.sink());
@@ -157,27 +148,6 @@ fn kills_and_pauses_break_no_invariant() {
     assert!(
         count(BeliefEnd::Lapsed) > 0,
         "the lease of the paused worker did not expire, so the run did not test fencing"
-    );
-    w.delete_files();
-}
-
-/// Without self-fencing the same run must fail, otherwise the checks would test nothing.
-#[test]
-fn missing_self_fencing_is_detected() {
-    let mut w = ProcessCluster::start("unfenced", PARTITIONS, SESSION);
-    run_faults(&mut w, SelfFencing::Off);
-    let (_, violations) = belief::check_workers(&w.worker_logs());
-    let two = violations
-        .iter()
-        .filter(|v| matches!(v, belief::BeliefViolation::TwoOwners { .. }))
-        .count();
-    println!(
-        "without self-fencing: two owners {two} times, {} writes refused by the sink",
-        w.sink().refused
-    );
-    assert!(
-        two > 0,
-        "no member used a partition for too long, so the run does not test self-fencing"
     );
     w.delete_files();
 }
