@@ -150,15 +150,11 @@ def test_the_settings_for_standbys(pages_server):
     run_command(pages_server, "consumer.standby.replicas")
 
 
-def test_sqlalchemy(pages_server, example, accounts):
-    # A busy machine cannot bill 200 tenants per second, and SQLAlchemy's pool then starves some of
-    # them. Twenty still have to share its 15 connections.
-    surplus = "delete from account where name in (select name from account offset 20)"
-    names = [name for (name,) in accounts.execute(f"{surplus} returning name")]
-    run(server_binary(), "keys", "--servers", pages_server.address, "remove", "billing", *names)
+def test_sqlalchemy(example, accounts):
     process = example("with_sqlalchemy.py", DATABASE_URL=accounts.url)
     wait_until(lambda: min(invoices(accounts)) > 0)
     process.stop()
+    assert len(invoices(accounts)) == 200
 
 
 @pytest.mark.parametrize("file", ["worker.py", "worker.mjs"])

@@ -1,4 +1,4 @@
-//! `baton stress` cleans up after itself. Complete runs take too long, and are part of the soak.
+//! `baton stress` passes a short run, and cleans up after itself. The soak has the full runs.
 
 use super::*;
 
@@ -10,6 +10,19 @@ fn start(dir: &Dir, args: &[&str], env: &[(&str, &str)]) -> Process {
 fn groups(http: &str) -> Vec<Value> {
     let list = output(&mut launcher::baton(&["group", "list", "-ojson", "--servers", http]));
     serde_json::from_slice(&list.stdout).unwrap()
+}
+
+#[test]
+fn a_short_run_passes_and_leaves_no_logs() {
+    let dir = Dir::new("stress-passed");
+    let mut stress = start(&dir, &["--keys=2", "--duration=21s", "--seed=14"], &[]);
+    let status = stress.wait_within(3 * PATIENCE).unwrap();
+    let printed = stress.printed();
+    assert!(status.success() && printed.ends_with("verdict: passed\n"), "{printed}");
+    for fault in ["kill worker", "freeze worker", "kill node"] {
+        assert!(printed.contains(fault), "{fault}: {printed}");
+    }
+    assert_eq!(fs::read_dir(dir.path("runs")).unwrap().count(), 0);
 }
 
 #[test]

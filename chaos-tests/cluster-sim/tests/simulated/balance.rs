@@ -38,14 +38,18 @@ fn restart_node(deaths: &[u64]) -> Vec<String> {
 /// The groups must settle within a session, which they cannot if a new leader restarts it.
 #[test]
 fn dead_members_expire_before_their_shard_moves() {
-    restart_node(&[55_000]);
+    assert_order(&restart_node(&[55_000]), &["w0 is killed", "node 1 leads shard"]);
 }
 
 #[test]
 fn workers_that_keep_dying_do_not_keep_a_shard_from_moving() {
     let log = restart_node(&[55_000, 80_000, 105_000, 130_000]);
+    assert_order(&log, &["w0 is killed", "node 1 leads shard", "all faults end"]);
+}
+
+fn assert_order(log: &[String], events: &[&str]) {
     let mut lines = log.iter();
-    for event in ["w0 is killed", "node 1 leads shard", "all faults end"] {
+    for event in events {
         assert!(lines.any(|line| line.contains(event)), "`{event}` is missing: {log:#?}");
     }
 }

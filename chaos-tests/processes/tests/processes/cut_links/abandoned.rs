@@ -14,6 +14,7 @@ use std::{fs, slice, thread::sleep, time::Duration};
 const FORWARDER: usize = 3;
 /// These fit into one packet. A closed socket delivers no more, because the first reply resets it.
 const CHANGES_PER_ROUND: usize = 6;
+const ATTEMPTS_PER_ROUND: usize = 5;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
@@ -101,6 +102,9 @@ fn wait_for_late_attempts(cluster: &ProcessCluster) {
 }
 
 /// Returns the requests whose reversals were undone. `target` is the node that executes them.
+///
+/// On a busy machine, an election can let the attempts through. Such a round proves nothing, and is
+/// repeated.
 fn run_round(
     network: &Network,
     cluster: &mut ProcessCluster,
@@ -108,6 +112,26 @@ fn run_round(
     target: usize,
     changes: &[Change],
 ) -> Vec<&'static str> {
+    let failure = if fault == Fault::Freeze { 0 } else { 503 };
+    let mut seen = Vec::new();
+    for _ in 0..ATTEMPTS_PER_ROUND {
+        let (statuses, undone) = attempt_round(network, cluster, fault, target, changes);
+        if statuses.contains(&failure) || !undone.is_empty() {
+            return undone;
+        }
+        seen.push(statuses);
+    }
+    panic!("the fault had no effect on {}: statuses {seen:?}", changes[0].request);
+}
+
+/// Returns the statuses at the forwarder, and the requests whose reversals were undone.
+fn attempt_round(
+    network: &Network,
+    cluster: &mut ProcessCluster,
+    fault: Fault,
+    target: usize,
+    changes: &[Change],
+) -> (Vec<u16>, Vec<&'static str>) {
     drain_others(cluster);
     let mut trials = Vec::new();
     for change in changes {
@@ -136,12 +160,9 @@ fn run_round(
     }
     wait_for_late_attempts(cluster);
 
-    // On a busy machine, an election can let a single attempt through.
-    let failure = if fault == Fault::Freeze { 0 } else { 503 };
-    let has_failed = results.iter().any(|(status, _)| *status == failure);
-    assert!(has_failed || changes.len() == 1, "the fault had no effect: {results:?}");
+    let statuses = results.iter().map(|(status, _)| *status).collect();
     let undone = trials.iter().zip(results).filter(|((_, trial), (_, kept))| trial.read() != *kept);
-    undone.map(|((_, trial), _)| trial.change.request).collect()
+    (statuses, undone.map(|((_, trial), _)| trial.change.request).collect())
 }
 
 fn is_instance_of(request: &str, operation: &str) -> bool {
