@@ -30,7 +30,8 @@ pub fn run_clippy(report: &Report) {
     let command = "clippy --workspace --all-targets --keep-going --quiet -- -D warnings";
     check(report, "clippy", || job::run(&mut cargo_command(command)).map(drop));
     // The ordinary build omits the simulated cluster, and the other crates' code for it.
-    let command = "clippy -p baton-cluster-sim --all-targets --quiet -- -D warnings";
+    let targets = "-p baton-raft -p baton-cluster-sim --lib --bins --test simulated";
+    let command = &format!("clippy {targets} --quiet -- -D warnings");
     check(report, "clippy with the simulator", || {
         job::run(&mut unoptimized_command(command)).map(drop)
     });

@@ -13,10 +13,12 @@ use crate::{
         BINARIES, cargo, cargo_command, run as run_command, run_package, simulated_command,
         target_dir,
     },
-    install, kubernetes, platforms, releases, simulate_cluster,
+    install, kubernetes, lint, platforms, releases,
+    report::Report,
+    simulate_cluster,
     test::{
-        SIMULATED,
         clients::{LIBRARIES, build_typescript},
+        soak_simulations,
     },
     test_clients, upgrade,
 };
@@ -33,6 +35,11 @@ struct Part {
 const SEED_MINUTES: u32 = 10;
 
 const PARTS: &[Part] = &[
+    Part {
+        name: "simulations",
+        what: "the simulations' tests, with 4,000 core and 60 cluster seeds",
+        run: soak_simulations,
+    },
     Part { name: "clusters", what: "simulated clusters, rewinds, node commands", run: clusters },
     Part { name: "core", what: "20,000 runs of the core simulation", run: core },
     Part { name: "work", what: "2,000 runs with failing workers and keys", run: work },
@@ -41,7 +48,7 @@ const PARTS: &[Part] = &[
         what: "both simulations on seeds that no run has used",
         run: || seeds(SEED_MINUTES),
     },
-    Part { name: "clippy", what: "clippy on the code that needs the simulator", run: clippy },
+    Part { name: "clippy", what: "the Clippy runs of `lint`", run: clippy },
     Part { name: "bugs", what: "every seeded bug is found", run: bugs::detect },
     Part { name: "upgrade", what: "upgrades from earlier versions under load", run: upgrades },
     Part {
@@ -111,9 +118,10 @@ const PARTS: &[Part] = &[
     Part { name: "platforms", what: "macOS and Windows pass the compiler", run: platforms::check },
 ];
 
-/// The parts that run every week, and those that need what a hosted runner lacks: a Kubernetes
-/// cluster, and micromamba.
-const NOT_ROTATED: [&str; 5] = ["seeds", "bugs", "upgrade", "kubernetes", "platforms"];
+/// The parts that run with every commit, night or week, and those that need what a hosted runner
+/// lacks: a Kubernetes cluster, and micromamba.
+const NOT_ROTATED: [&str; 7] =
+    ["clippy", "simulations", "seeds", "bugs", "upgrade", "kubernetes", "platforms"];
 const PARTS_PER_WEEK: usize = 3;
 const WEEK_SECONDS: u64 = 7 * 24 * 60 * 60;
 
@@ -199,8 +207,7 @@ fn seeds(minutes: u32) -> Result<()> {
 }
 
 fn clippy() -> Result<()> {
-    let targets = SIMULATED.trim_start_matches("test ");
-    run_command(&mut simulated_command(&format!("clippy {targets} --bins -- -D warnings")))
+    Report::collect(lint::run_clippy)
 }
 
 /// The libraries' tests with the frameworks, native clients and stores that `verify` leaves out, then

@@ -31,8 +31,8 @@ pub const DETERMINISTIC: [&str; 2] = [
      -p baton-scenarios --test suite --test storage --test seeds --test golden --test files",
     "test -p baton-checkers -p baton-verdict --lib",
 ];
-/// The labels of those tests.
-const DETERMINISTIC_TARGETS: [&str; 7] = [
+/// The labels of those tests, and of the real cluster.
+const README_TARGETS: [&str; 8] = [
     "coordinator/suite ",
     "storage/storage ",
     "core-sim/seeds ",
@@ -40,6 +40,7 @@ const DETERMINISTIC_TARGETS: [&str; 7] = [
     "scenarios/files ",
     "checkers/baton_checkers ",
     "verdict/baton_verdict ",
+    "processes/failover ",
 ];
 pub const SERVER: &str = "build -p baton-server";
 /// With the server's package, so that the workers reuse the libraries of its build.
@@ -78,9 +79,18 @@ const FEWER_SEEDS: [(&str, &str); 4] = [
     ("simulated kafka::", "1"),
     ("raft/simulated", "1"),
 ];
-/// The same for `verify`.
+/// The same for `soak simulations`.
 const MORE_SEEDS: [(&str, &str); 2] =
     [("cluster::runs_break_no_invariant", "60"), ("seeds runs_break_no_invariant", "4000")];
+/// The first seed in `verify`'s optimized run, which does not repeat those of README's command.
+const FIRST_SEEDS: [(&str, &str); 4] = [
+    ("cluster::runs_break_no_invariant", "2"),
+    ("cluster::rewound_disks", "3"),
+    ("simulated kafka::", "1"),
+    ("seeds runs_break_no_invariant", "40"),
+];
+/// README's test command has already run all seeds of this simulation.
+const COMPLETE: &str = "cluster::strict_mixed_runs";
 
 pub fn command() -> Command {
     let list = |name: &'static str| Arg::new(VALUES).value_name(name).num_args(0..);
@@ -123,7 +133,7 @@ pub fn run_default(report: &Report) {
             report.step("compile simulations", || runner::compile(command, BATCH_LIMIT))
         {
             all.retain(|test| !matches(test, &LONG_SIMULATIONS));
-            set_seeds(report, &mut all, &FEWER_SEEDS);
+            set_variable(report, &mut all, "BATON_SEEDS", &FEWER_SEEDS);
             scope.spawn(move || run_step(report, "simulations", &all, cores()));
         }
         report.step("compile the server and the workers", || {
@@ -136,27 +146,48 @@ pub fn run_default(report: &Report) {
     }
 }
 
-/// All simulations in the optimized build, with the seeds of `verify`.
+/// The simulations that README's command leaves out or shortens. They take longer in its build than
+/// the optimized build and run together.
 pub fn run_long_simulations(report: &Report) {
     let Some(mut all) = compile_simulations(report) else { return };
-    set_seeds(report, &mut all, &MORE_SEEDS);
-    run_step(report, "optimized simulations", &all, cores());
+    all.retain(|test| !matches(test, &[COMPLETE]));
+    set_variable(report, &mut all, "BATON_FIRST", &FIRST_SEEDS);
+    run_step(report, "optimized simulations", &longest_first(all), cores());
 }
 
-/// Gives the tests that match each text their number of seeds.
-fn set_seeds(report: &Report, tests: &mut [Test], seeds: &[(&str, &'static str)]) {
-    for (text, count) in seeds {
+/// All simulations in the optimized build, with more seeds.
+pub fn soak_simulations() -> Result<()> {
+    Report::collect(|report| {
+        let Some(mut all) = compile_simulations(report) else { return };
+        set_variable(report, &mut all, "BATON_SEEDS", &MORE_SEEDS);
+        run_step(report, "optimized simulations", &longest_first(all), cores());
+    })
+}
+
+fn longest_first(mut simulations: Vec<Test>) -> Vec<Test> {
+    simulations.sort_by_key(|test| !matches(test, &["cluster::every_fault"]));
+    simulations
+}
+
+/// Sets an environment variable for the tests that match each text.
+fn set_variable(
+    report: &Report,
+    tests: &mut [Test],
+    name: &'static str,
+    values: &[(&str, &'static str)],
+) {
+    for (text, value) in values {
         let mut matching = tests.iter_mut().filter(|test| matches(test, &[text])).peekable();
         report.check(text, matching.peek().map(drop).context("the test was not compiled"));
-        matching.for_each(|test| test.variables.push(("BATON_SEEDS", count)));
+        matching.for_each(|test| test.variables.push((name, value)));
     }
 }
 
-/// Compiles the tests that README's command leaves out, and its real cluster.
+/// Compiles the tests that README's command leaves out.
 pub fn compile_system(report: &Report) -> Option<Vec<Test>> {
     report.step("compile system tests", || {
         let mut tests = compile(WORKSPACE)?;
-        tests.retain(|test| !matches(test, &DETERMINISTIC_TARGETS) || matches(test, &LONG_TESTS));
+        tests.retain(|test| !matches(test, &README_TARGETS) || matches(test, &LONG_TESTS));
         build(SERVER)?;
         Ok(tests)
     })
@@ -171,16 +202,22 @@ pub fn run_doctests(report: &Report) {
     }
 }
 
+/// Runs the system tests that need the machine for themselves. Returns the others.
+pub fn run_exclusive(report: &Report, tests: Vec<Test>) -> Vec<Test> {
+    let (alone, tests): (Vec<_>, Vec<_>) = tests.into_iter().partition(|t| matches(t, &ALONE));
+    let (long, tests): (Vec<_>, Vec<_>) = tests.into_iter().partition(|t| matches(t, &LONG_TESTS));
+    if !alone.is_empty() {
+        run_step(report, "system tests that run alone", &alone, 1);
+    }
+    if !long.is_empty() {
+        run_step(report, "long deterministic tests", &long, cores());
+    }
+    tests
+}
+
 /// Runs tests that mostly wait. Those with whole clusters of processes have their own two slots.
 pub fn run_system(report: &Report, tests: Vec<Test>) {
     report.step(&format!("system tests ({})", tests.len()), || {
-        ensure!(!tests.is_empty(), "no test matches");
-        let (alone, tests): (Vec<_>, Vec<_>) =
-            tests.into_iter().partition(|test| matches(test, &ALONE));
-        runner::run(report, &alone, 1);
-        let (long, tests): (Vec<_>, Vec<_>) =
-            tests.into_iter().partition(|test| matches(test, &LONG_TESTS));
-        runner::run(report, &long, cores());
         let (processes, others): (Vec<_>, Vec<_>) =
             tests.into_iter().partition(|test| matches(test, &["chaos-tests/processes/"]));
         thread::scope(|scope| {
@@ -195,13 +232,14 @@ pub fn run_system(report: &Report, tests: Vec<Test>) {
 pub fn run_system_alone(report: &Report, filters: &[String]) {
     let Some(tests) = compile_system(report) else { return };
     let tests = matching(tests, filters);
+    report.check("system tests", tests.first().context("no test matches"));
     if tests.iter().any(|test| matches(test, &["typescript"])) {
         report.step("build the Node.js library", clients::build_typescript);
     }
     if filters.is_empty() {
         run_doctests(report);
     }
-    run_system(report, tests);
+    run_system(report, run_exclusive(report, tests));
 }
 
 /// Runs tests that keep a core busy.

@@ -1,7 +1,8 @@
 //! `cargo xtask verify`: everything that CI runs.
 //!
 //! After README's test command comes all other work that only needs CPU time, concurrently. The
-//! tests that depend on real time come last, when no compiler runs.
+//! tests that depend on real time come last, when no compiler runs. They mostly wait, so several
+//! suites run side by side.
 
 use crate::{
     arguments::VALUES,
@@ -64,10 +65,14 @@ fn run_all(report: &Report) {
         lint::run_clippy(report);
     });
 
-    if let Some(tests) = system {
-        test::run_system(report, tests);
-    }
-    clients::test(report, &suites, false);
+    let system = system.map(|tests| test::run_exclusive(report, tests));
+    thread::scope(|scope| {
+        scope.spawn(|| clients::test_kafka_clients(report, &suites, false));
+        if let Some(tests) = system {
+            test::run_system(report, tests);
+        }
+        clients::test_others(report, &suites, false);
+    });
 }
 
 #[cfg(test)]

@@ -137,7 +137,11 @@ pub fn names() -> Vec<&'static str> {
 /// Runs the named suites, or all of them. A soak adds frameworks, native clients and more stores.
 pub fn run(report: &Report, names: &[String], soak: bool) {
     if compile_programs(report) {
-        test(report, &prepare(report, names, soak), soak);
+        let suites = prepare(report, names, soak);
+        thread::scope(|scope| {
+            scope.spawn(|| test_kafka_clients(report, &suites, soak));
+            test_others(report, &suites, soak);
+        });
     }
 }
 
@@ -156,24 +160,34 @@ pub fn prepare(report: &Report, names: &[String], soak: bool) -> Vec<&'static Su
     SUITES.iter().filter(is_chosen).filter(is_prepared).collect()
 }
 
-pub fn test(report: &Report, suites: &[&Suite], soak: bool) {
-    // The Kafka clients spend minutes waiting for timeouts, and need little CPU time.
-    let (kafka, others): (Vec<_>, Vec<_>) = suites.iter().partition(|suite| suite.name == "kafka");
+/// The Kafka clients spend minutes waiting for timeouts, so other tests should run beside them.
+pub fn test_kafka_clients(report: &Report, suites: &[&Suite], soak: bool) {
+    test_in_order(report, suites.iter().filter(|suite| suite.name == "kafka"), &[], soak);
+}
+
+/// The scenarios take as long as all other suites, and run beside them. Those of a soak measure CPU
+/// time, and run last.
+pub fn test_others(report: &Report, suites: &[&Suite], soak: bool) {
+    let needs_services = suites.iter().any(|suite| suite.uses_services);
+    let services = if needs_services { start_services(report) } else { Vec::new() };
+    let suites = suites.iter().filter(|suite| suite.name != "kafka");
+    let (beside, others): (Vec<_>, Vec<_>) = suites.partition(|s| s.name == "scenarios" && !soak);
     thread::scope(|scope| {
-        scope.spawn(|| test_in_order(report, &kafka, soak));
-        test_in_order(report, &others, soak);
+        scope.spawn(|| test_in_order(report, beside, &services, soak));
+        test_in_order(report, others, &services, soak);
     });
 }
 
-fn test_in_order(report: &Report, suites: &[&Suite], soak: bool) {
-    let mut services = None;
+fn test_in_order<'a>(
+    report: &Report,
+    suites: impl IntoIterator<Item = &'a &'a Suite>,
+    services: &[Service],
+    soak: bool,
+) {
     for suite in suites {
-        if suite.uses_services && services.is_none() {
-            services = Some(start_services(report));
-        }
         for mut command in (suite.tests)(soak) {
             let name = format!("{}: {}", suite.name, command_line(&command));
-            command.envs(services.iter().flatten().map(|service| service.variable.clone()));
+            command.envs(services.iter().map(|service| service.variable.clone()));
             let limit = if soak { SOAK_LIMIT } else { SUITE_LIMIT };
             let run = || Job::start(with_settings(&mut command, soak))?.finish(limit);
             if let Some(output) = report.step(&name, run) {
