@@ -21,6 +21,7 @@ pub fn all() -> Command {
             test::command(),
             plain("lint", "Check format, structure and documents, and run clippy"),
             verify::command(),
+            passed_on("sim").about("Simulate the core or a whole cluster").override_usage(SIM),
             soak::command(),
             release::command(),
             plain("fix", "Apply clippy's suggestions and format all code"),
@@ -43,12 +44,11 @@ pub fn all() -> Command {
 }
 
 /// Commands that build another program, which parses the arguments itself.
-fn of_other_programs() -> [Command; 6] {
+fn of_other_programs() -> [Command; 5] {
     let other = |name: &'static str, about: &'static str, arguments: &str| {
         passed_on(name).about(about).override_usage(format!("cargo xtask {name} {arguments}"))
     };
     [
-        passed_on("sim").about("Simulate the core or a whole cluster").override_usage(SIM),
         other("chaos", "Run real nodes with kills, stops, partitions and restarts", "--kills N"),
         other("golden", "Compare with recordings of Apache Kafka", "[--dir DIR]"),
         other(
