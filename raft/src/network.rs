@@ -32,7 +32,7 @@ mod receive;
 mod replica;
 pub mod wire;
 
-use parts::{Content, MAX_WHOLE, Pace};
+use parts::{Content, MAX_WHOLE};
 pub use receive::{handle, refuse};
 pub use replica::Replica;
 use wire::AppendResponse;
@@ -91,7 +91,6 @@ pub struct PeerClient {
     group: GroupNo,
     to: NodeId,
     leader_contact: Arc<LeaderContact>,
-    pace: Pace,
     /// When the peer has refused parts.
     refused_parts: Option<Instant>,
     /// The last logged reason why a copy did not advance.
@@ -109,7 +108,6 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
             group: self.group,
             to,
             leader_contact: self.leader_contact.clone(),
-            pace: Pace::default(),
             refused_parts: None,
             reported: None,
             has_logged_loss: false,

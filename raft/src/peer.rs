@@ -25,7 +25,7 @@ use baton_security::BoxStream;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use crate::api::{GroupNo, NodeId, PeerError};
@@ -43,6 +43,8 @@ use revocable::Revocable;
 const HANDSHAKE: Duration = Duration::from_millis(2000);
 /// Silence after which a ping is sent, if replies are pending.
 const PING_AFTER: Duration = Duration::from_millis(300);
+/// How many parts of log entries may be on their way to one peer, and how many parts of snapshots.
+const PARTS_IN_FLIGHT: usize = 2;
 const PING: u8 = 255;
 /// The first frame of a connection: the sender's [`addresses::Announcement`].
 const ANNOUNCE: u8 = 254;
@@ -104,12 +106,16 @@ impl Peer {
     }
 }
 
+/// By node and use. True: for the parts of snapshots.
+type Lanes = BTreeMap<(NodeId, bool), Arc<Semaphore>>;
+
 /// All outgoing connections of this node. Clones share them.
 #[derive(Clone)]
 pub struct Peers {
     own: LocalIdentity,
     /// By node and use. True: the connection for snapshots and large reads.
     open: Arc<Mutex<BTreeMap<(NodeId, bool), Peer>>>,
+    lanes: Arc<Mutex<Lanes>>,
     /// Runs the connections.
     executor: Executor,
 }
@@ -122,7 +128,7 @@ impl Peers {
         executor: Executor,
     ) -> Peers {
         own.addresses.configure(addresses);
-        Peers { own, open: Arc::default(), executor }
+        Peers { own, open: Arc::default(), lanes: Arc::default(), executor }
     }
 
     pub fn restore_guard(&self) -> &RestoreGuard {
@@ -155,6 +161,14 @@ impl Peers {
         timeout(timeout_after, peer.call(group, kind, body, delivery)).await.unwrap_or_else(|_| {
             Err(PeerError::OutcomeUnknown("timed out waiting for a reply".into()))
         })
+    }
+
+    /// Limits the parts that are on their way to a peer. Each peer has its own limit, so a silent
+    /// one delays no other.
+    pub fn lane(&self, to: NodeId, is_for_snapshots: bool) -> Arc<Semaphore> {
+        let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
+        let lane = lanes.entry((to, is_for_snapshots));
+        lane.or_insert_with(|| Arc::new(Semaphore::new(PARTS_IN_FLIGHT))).clone()
     }
 
     /// All other nodes with a known address.

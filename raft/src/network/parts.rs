@@ -2,22 +2,20 @@
 //!
 //! The other messages of this node share the link, and a leader that hears no reply to its
 //! heartbeats in time loses its lease. The size of a part therefore follows the speed of the link,
-//! so that a part takes less time than a heartbeat may take. Parts have a connection of their own, and only few are
-//! on their way at a time, however many groups send.
+//! so that a part takes less time than a heartbeat may take. Parts have a connection of their own,
+//! and only a few are on their way to one peer at a time, however many groups send.
 //!
 //! The receiver tells how much it has. A transfer continues there after a lost connection.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
 use rand_core::Rng;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::{Failure, MESSAGE_PART, PeerClient};
+use super::{Failure, PeerClient, SNAPSHOT_PART};
 use crate::runtime::Rt;
 use crate::snapshot::StoredSnapshot;
 use crate::types::encode;
@@ -28,6 +26,9 @@ const MIN_PART: usize = 16 << 10;
 const MAX_PART: usize = 1 << 20;
 /// How long a part should occupy the link. A heartbeat has to be answered within 100 ms.
 const ON_LINK: Duration = Duration::from_millis(50);
+/// A part counts as having taken at least this long, so the next one is at most 1.75 times as large.
+/// TCP's slow start doubles its window per round trip, and a part beyond it would look slow.
+const ON_LINK_MIN: Duration = Duration::from_micros(28_500);
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Precedes the bytes of a part.
@@ -49,46 +50,27 @@ pub struct Received {
     pub stored_us: u64,
 }
 
-thread_local! {
-    /// Limits how many parts of snapshots and of log entries are on their way. All clients of a node
-    /// run on its Raft thread.
-    static LANES: [Arc<Semaphore>; 2] = [Arc::new(Semaphore::new(2)), Arc::new(Semaphore::new(4))];
-}
-
-/// The size of the next part for one peer.
-pub struct Pace {
+/// The size of the next part of one transfer.
+struct Pace {
     size: usize,
-    /// The fastest reply to an empty part. The rest of a longer time is for the bytes.
-    fastest: Option<Duration>,
+    /// The fastest reply of this transfer. The rest of a longer time is for the bytes.
+    round_trip: Duration,
     /// The best rate of the last parts in bytes per second. Single parts may be late because a
     /// processor or a disk is busy. Smaller parts would not help then.
     rate: f64,
 }
 
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace { size: MAX_WHOLE, fastest: None, rate: 0.0 }
-    }
-}
-
 impl Pace {
+    fn new(round_trip: Duration) -> Pace {
+        Pace { size: MAX_WHOLE, round_trip, rate: 0.0 }
+    }
+
     /// Adapts the size after a part of `sent` bytes.
     fn record(&mut self, sent: usize, took: Duration) {
-        if sent == 0 {
-            self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
-            return;
-        }
-        // The first reply may have waited for the connection.
-        let on_link = took.saturating_sub(self.fastest.unwrap_or_default()).max(took / 2);
-        let on_link = on_link.max(Duration::from_millis(1));
+        self.round_trip = self.round_trip.min(took);
+        let on_link = (took - self.round_trip).max(ON_LINK_MIN);
         self.rate = (self.rate * 0.9).max(sent as f64 / on_link.as_secs_f64());
-        let size = (self.rate * ON_LINK.as_secs_f64()) as usize;
-        self.size = size.clamp(MIN_PART, MAX_PART.min(2 * self.size));
-    }
-
-    /// A part was lost. A connection also breaks if a part takes too long.
-    fn lose(&mut self) {
-        (self.size, self.rate) = ((self.size / 4).max(MIN_PART), 0.0);
+        self.size = ((self.rate * ON_LINK.as_secs_f64()) as usize).clamp(MIN_PART, MAX_PART);
     }
 }
 
@@ -128,46 +110,48 @@ pub fn new_transfer() -> u128 {
 impl PeerClient {
     /// Sends everything that the peer does not have yet, and calls `on_part` after each part.
     pub(super) async fn send_parts(
-        &mut self,
+        &self,
         kind: u8,
         transfer: u128,
         content: Content<'_>,
         mut on_part: impl FnMut(u64),
     ) -> Result<(), Failure> {
         // The first part is empty. It finds out how fast the peer replies, and what it has.
-        let (mut part, mut size) = (Part { transfer, length: content.length(), offset: 0 }, 0);
-        loop {
-            let bytes = content.read(part.offset, size).await.map_err(Failure::local)?;
-            part.offset = self.send_part(kind, part, &bytes).await?;
-            on_part(part.offset);
-            if part.offset >= part.length {
-                return Ok(());
-            }
-            size = self.pace.size;
+        let mut part = Part { transfer, length: content.length(), offset: 0 };
+        let (until, mut round_trip) = self.send_part(kind, part, &[]).await?;
+        if round_trip > ON_LINK_MIN {
+            // That time may include the opening of the connection.
+            round_trip = round_trip.min(self.send_part(kind, part, &[]).await?.1);
         }
+        let mut pace = Pace::new(round_trip);
+        part.offset = until;
+        on_part(until);
+        while part.offset < part.length {
+            let bytes = content.read(part.offset, pace.size).await.map_err(Failure::local)?;
+            let (until, took) = self.send_part(kind, part, &bytes).await?;
+            pace.record(bytes.len(), took);
+            part.offset = until;
+            on_part(until);
+        }
+        Ok(())
     }
 
-    /// Sends one part. Returns how much the peer has.
+    /// Sends one part. Returns how much the peer has, and how long the part and its reply travelled.
     pub(super) async fn send_part(
-        &mut self,
+        &self,
         kind: u8,
         part: Part,
         bytes: &[u8],
-    ) -> Result<u64, Failure> {
+    ) -> Result<(u64, Duration), Failure> {
         let mut body = encode(&part).map_err(Failure::local)?;
         body.extend_from_slice(bytes);
-        let lane = LANES.with(|lanes| lanes[usize::from(kind == MESSAGE_PART)].clone());
+        let lane = self.peers.lane(self.to, kind == SNAPSHOT_PART);
         // The semaphore is never closed.
         let _turn = lane.acquire().await;
         let began = Instant::now();
-        let reply = self.call(kind, body, true, PART_TIMEOUT).await;
-        if matches!(reply, Err(Failure::Lost(_))) {
-            self.pace.lose();
-        }
-        let received: Received = reply?;
+        let received: Received = self.call(kind, body, true, PART_TIMEOUT).await?;
         let stored = Duration::from_micros(received.stored_us);
-        self.pace.record(bytes.len(), began.elapsed().saturating_sub(stored));
-        Ok(received.until)
+        Ok((received.until, began.elapsed().saturating_sub(stored)))
     }
 }
 
@@ -178,8 +162,7 @@ mod tests {
     /// The mean size of a part on a link with the given rate and delay. With `noise`, each reply is
     /// late by up to this time.
     fn mean_size(bytes_per_ms: usize, delay_ms: u64, noise: u64) -> usize {
-        let (mut pace, mut random) = (Pace::default(), 7u64);
-        pace.record(0, Duration::from_millis(delay_ms));
+        let (mut pace, mut random) = (Pace::new(Duration::from_millis(delay_ms)), 7u64);
         let mut sizes = Vec::new();
         for _ in 0..200 {
             sizes.push(pace.size);
@@ -193,12 +176,12 @@ mod tests {
 
     #[test]
     fn parts_are_short_on_slow_links_and_large_on_fast_ones() {
-        assert_eq!(mean_size(125_000, 1, 0), MAX_PART, "1 Gbit/s");
-        for delay in [1, 50] {
+        for delay in [1, 50, 150, 200] {
+            assert_eq!(mean_size(125_000, delay, 0), MAX_PART, "1 Gbit/s, {delay} ms");
             let size = mean_size(2_500, delay, 0);
             assert!((40..60).contains(&(size / 2_500)), "{size} bytes at 20 Mbit/s");
+            assert_eq!(mean_size(250, delay, 0), MIN_PART, "2 Mbit/s, {delay} ms");
         }
-        assert_eq!(mean_size(250, 1, 0), MIN_PART, "2 Mbit/s");
     }
 
     #[test]
