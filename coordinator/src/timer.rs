@@ -154,11 +154,12 @@ pub trait Timing {
     fn hold_remaining(&self, _: &MemberId, _: Incarnation) -> u64 {
         0
     }
-    /// The time since the last request of an HTTP process. None if this leader has had none lately.
+    /// The time since the last request of an HTTP process, without short lapses of the leader
+    /// lease. None if this leader has had no such request lately.
     fn since_heard(&self, _: &MemberId, _: Incarnation) -> Option<u64> {
         None
     }
-    /// How long this node has led without a lapse of its lease.
+    /// How long this node has served since it started all timers, without short lapses.
     fn since_leading(&self) -> u64 {
         0
     }

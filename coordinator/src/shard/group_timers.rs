@@ -11,7 +11,9 @@ pub(super) struct GroupTimers<'a> {
     pub(super) group: &'a LeaderGroup,
     pub(super) timers: &'a Timers,
     pub(super) now_ms: Millis,
-    pub(super) rearmed_at: Millis,
+    /// The same moment on the clock that omits short lapses.
+    pub(super) lease_time: Millis,
+    pub(super) serving_since: Millis,
 }
 
 impl Timing for GroupTimers<'_> {
@@ -41,10 +43,10 @@ impl Timing for GroupTimers<'_> {
         self.group.answered_polls.get(member).map(|at| self.now_ms.saturating_sub(*at))
     }
     fn since_heard(&self, member: &MemberId, incarnation: Incarnation) -> Option<u64> {
-        self.group.last_heard.get(member, incarnation).map(|at| self.now_ms.saturating_sub(at))
+        self.group.last_heard.get(member, incarnation).map(|at| self.lease_time.saturating_sub(at))
     }
     fn since_leading(&self) -> u64 {
-        self.now_ms.saturating_sub(self.rearmed_at)
+        self.lease_time.saturating_sub(self.serving_since)
     }
     fn hold_remaining(&self, member: &MemberId, incarnation: Incarnation) -> u64 {
         let hold = |token| {

@@ -1,7 +1,10 @@
 //! What a lapse of the leader lease does to the timers (`safety.md` 19).
 
 use super::{actions::Now, fields::Shard, leader_state::LeaderState, queued::CommandSource};
-use crate::{timer::Timer, types::ids::Millis};
+use crate::{
+    timer::{Timer, Timing},
+    types::ids::Millis,
+};
 
 /// After a longer lapse all timers restart, because Kafka clients need time to return.
 pub const SHORT_LAPSE_MS: Millis = 1_500;
@@ -23,7 +26,26 @@ impl Shard {
             l.timers.cancel_if(id, relies_on_silence);
         }
         l.postpone_timers(lapse_ms);
+        l.lapsed_ms += lapse_ms;
         l.arm_long_polls(now);
+    }
+
+    /// How long this leader's timers have run since it started them. None: this node does not lead.
+    pub fn served_ms(&self, now: Now) -> Option<Millis> {
+        let l = self.leader_state.as_ref()?;
+        Some(l.lease_time(now.mono_ms).saturating_sub(l.serving_since))
+    }
+
+    /// How long the oldest hold has lasted under this leader. A new leader would start it again.
+    pub fn oldest_hold_ms(&self, now: Now) -> Option<Millis> {
+        let l = self.leader_state.as_ref()?;
+        let ages = self.state.groups.iter().flat_map(|(id, g)| {
+            let timing = l.timing(id, now.mono_ms);
+            g.newest_holds().into_iter().map(move |((member, incarnation), hold)| {
+                hold.enforced_session_ms.saturating_sub(timing.hold_remaining(member, incarnation))
+            })
+        });
+        ages.max()
     }
 
     /// The longest time for which a new leader would wait for a dead member.

@@ -1,7 +1,7 @@
 //! When a leader last heard from each HTTP process of a group (`safety.md` 49).
 //!
 //! Session timers cannot tell: commits and refused heartbeats do not renew them, and a removed
-//! process has no session.
+//! process has no session. The times are those of `LeaderState::lease_time`.
 
 use crate::types::{ids::*, tombstones::fingerprint};
 use std::collections::BTreeMap;

@@ -69,6 +69,10 @@ pub(super) struct LeaderState {
     clock_ms: Millis,
     /// When this node started serving in this term, or resumed after its last lapse.
     pub(super) rearmed_at: Millis,
+    /// The sum of this leader's short lapses.
+    pub(super) lapsed_ms: Millis,
+    /// When the timers were last started in full, on the clock of [`Self::lease_time`].
+    pub(super) serving_since: Millis,
     /// When the queue was last polled. A driver that runs polls all the time.
     pub(super) polled_at: Millis,
     /// The shard's time and this node's clock when it became leader. The shard's time continues
@@ -114,6 +118,8 @@ impl LeaderState {
             timers: Timers::default(),
             clock_ms: now.mono_ms,
             rearmed_at: now.mono_ms,
+            lapsed_ms: 0,
+            serving_since: now.mono_ms,
             polled_at: now.mono_ms,
             time_from: (time_ms, now.mono_ms),
             sweep_at: now.mono_ms + FIRST_SWEEP_MS,
@@ -147,6 +153,10 @@ impl LeaderState {
         // Heartbeats that were refused during a lapse are newer than those that this leader knows.
         self.groups.values_mut().for_each(|g| g.contacts.forget_all());
         now
+    }
+    /// A clock that stands still during short lapses, when members cannot be heard.
+    pub(super) fn lease_time(&self, mono_ms: Millis) -> Millis {
+        mono_ms.saturating_sub(self.lapsed_ms)
     }
     /// Lets every long poll end when its member expects it.
     pub(super) fn arm_long_polls(&mut self, now: Now) {
@@ -198,7 +208,8 @@ impl LeaderState {
             group: self.group(id),
             timers: &self.timers,
             now_ms,
-            rearmed_at: self.rearmed_at,
+            lease_time: self.lease_time(now_ms),
+            serving_since: self.serving_since,
         }
     }
     pub(super) fn queue_timer(&mut self, group: &GroupId, timer: Timer, now: Now) {

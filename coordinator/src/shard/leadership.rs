@@ -93,6 +93,7 @@ impl Shard {
         }
         let Some(l) = &mut self.leader_state else { return };
         let now = l.start_serving(now);
+        l.serving_since = l.lease_time(now.mono_ms);
         let in_flight = l.restart_timers_in_flight(now);
         l.timers = Timers::default();
         l.arm_long_polls(now);

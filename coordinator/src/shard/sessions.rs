@@ -40,7 +40,8 @@ pub(super) fn renew_session(
     let from = arrived.max(leader.rearmed_at);
     leader.timers.renew(group, timer, from, m.session_enforced_ms);
     if !m.is_kafka() {
-        leader.group_mut(group).last_heard.note(member, m.incarnation, arrived);
+        let heard_at = leader.lease_time(from);
+        leader.group_mut(group).last_heard.note(member, m.incarnation, heard_at);
     }
 }
 
@@ -49,7 +50,8 @@ pub(super) fn note_sender(leader: &mut LeaderState, state: &ShardState, r: &Requ
     if let Some((member, incarnation)) = r.command.http_sender()
         && state.groups.get(&r.group).is_some_and(|g| g.has_process(member, incarnation))
     {
-        leader.group_mut(&r.group).last_heard.note(member, incarnation, now.mono_ms);
+        let heard_at = leader.lease_time(now.mono_ms.max(leader.rearmed_at));
+        leader.group_mut(&r.group).last_heard.note(member, incarnation, heard_at);
     }
 }
 

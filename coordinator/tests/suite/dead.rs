@@ -141,13 +141,29 @@ fn a_new_leader_or_a_lapsed_lease_restarts_the_silence() {
 }
 
 #[test]
-fn even_a_short_lapse_restarts_the_silence() {
+fn short_lapses_neither_restart_the_silence_nor_count_towards_it() {
     for case in CASES {
         let (mut w, a, _) = start(case);
-        w.advance(60_000);
-        w.shard.resume(100, w.now);
-        assert_refused_for(&mut w, &a, 15_000);
+        let _ = w.request(a.commit_request(1, Vec::new()));
+        for served_s in 1..15 {
+            w.advance(1_000);
+            w.move_to(w.now.mono_ms + 1_500);
+            w.shard.resume(1_500, w.now);
+            assert_refused_for(&mut w, &a, 15_000 - 1_000 * served_s);
+        }
+        w.advance(1_000);
+        assert_eq!(declare(&mut w, &a), Ok(Response::Removed), "{case:?}");
     }
+}
+
+#[test]
+fn a_request_after_a_lapse_restarts_the_silence() {
+    let (mut w, mut a, _) = start(Case::Member);
+    w.move_to(w.now.mono_ms + 1_500);
+    w.shard.resume(1_500, w.now);
+    w.advance(20_000);
+    w.renew(&mut a);
+    assert_refused_for(&mut w, &a, 15_000);
 }
 
 #[test]

@@ -94,3 +94,19 @@ fn a_long_poll_ends_on_time() {
     w.advance(500);
     assert!(w.response(poll).is_some());
 }
+
+#[test]
+fn the_served_time_and_the_age_of_a_hold_omit_short_lapses() {
+    for (lapse_ms, served_ms, held_ms) in [(1_500, 7_000, 5_000), (1_501, 1_000, 1_000)] {
+        let (mut w, mut a) = (ShardHarness::new(&[("t", 4)]), HttpMember::new("a", &["t"]));
+        w.join(&mut a);
+        w.advance(2_000);
+        assert_eq!(w.shard.oldest_hold_ms(w.now), None);
+        w.request(Command::RemoveMember { member: a.id.clone() }).unwrap();
+        w.advance(4_000);
+        lapse(&mut w, lapse_ms);
+        w.advance(1_000);
+        assert_eq!(w.shard.served_ms(w.now), Some(served_ms));
+        assert_eq!(w.shard.oldest_hold_ms(w.now), Some(held_ms));
+    }
+}
