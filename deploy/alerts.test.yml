@@ -154,3 +154,18 @@ tests:
         exp_samples:
           - {labels: '{cluster="looping"}', value: 1}
           - {labels: '{namespace="gone"}', value: 1}
+  - name: the alert for a sick node names the reason
+    interval: 1m
+    input_series:
+      - {series: 'baton_node_sick{cluster="c", instance="a", node_id="3"}', values: 1x9}
+      - {series: 'baton_node_sickness{cluster="c", instance="a", node_id="3", reason="behind"}', values: 1x9}
+      - {series: 'baton_node_sickness{cluster="d", instance="b", node_id="3", reason="slow_disk"}', values: 1x9}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: BatonNodeSick
+        exp_alerts:
+          - exp_labels: {cluster: c, node_id: "3", severity: warning}
+            exp_annotations:
+              summary: "Baton node 3 is sick: behind"
+              action: "Run `baton health` for the details."
+              runbook_url: "docs/operations/runbook.md#batonnodesick"

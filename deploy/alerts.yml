@@ -61,8 +61,10 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "Baton node {{ $labels.node_id }} is slow or unsteady"
-          action: "Run `baton health` for the reason."
+          summary: >-
+            Baton node {{ $labels.node_id }} is sick:
+            {{- range printf "max by (reason) (max_over_time(baton_node_sickness{cluster=%q, namespace=%q, node_id=%q}[1m]))" $labels.cluster $labels.namespace $labels.node_id | query }} {{ .Labels.reason }}{{ end }}
+          action: "Run `baton health` for the details."
           runbook_url: "docs/operations/runbook.md#batonnodesick"
       - alert: BatonStateNearBudget
         expr: baton_state_bytes > 0.8 * baton_state_budget_bytes

@@ -137,6 +137,9 @@ fn spare_text(cluster: &ClusterView) -> String {
     let spare = cluster.spare_nodes.map_or_else(|| computed_spare_nodes(cluster), |n| n as i64);
     let has_dead = cluster.nodes.iter().any(|n| !n.alive);
     match spare {
+        1.. if cluster.nodes.iter().any(|n| n.sickness.is_some()) => {
+            "Another node can fail: yes, but repair the sick nodes first.".into()
+        }
         1.. => "Another node can fail: yes".into(),
         _ if has_diverged(cluster) => "Another node can fail: NO. Replicas have diverged.".into(),
         _ if has_dead => {

@@ -33,16 +33,14 @@ pub fn run(connection: &Connection, local: bool) -> Result<Exit, Failure> {
     let (checked, view) = if local { (client.check_local()?, None) } else { client.check_all()? };
     let lost = view.as_ref().and_then(cluster::lost_quorum);
     let exit = exit_of(&checked, view.as_ref());
+    let problems: Vec<String> =
+        view.iter().flat_map(|v| &v.nodes).flat_map(cluster::node_problems).collect();
     if connection.output == Format::Json {
-        let nodes = checked.iter().map(|c| {
-            serde_json::json!({
-                "node_id": c.node, "http": c.address, "ready": c.reason.is_none(),
-                "reason": c.reason,
-            })
-        });
+        let nodes = checked.iter().map(|c| node_json(c, view.as_ref()));
         print_json(&serde_json::json!({
             "healthy": exit == Exit::Success,
             "reason": lost,
+            "problems": problems,
             "nodes": nodes.collect::<Vec<_>>(),
         }));
         return Ok(exit);
@@ -55,7 +53,7 @@ pub fn run(connection: &Connection, local: bool) -> Result<Exit, Failure> {
     if let Some(lost) = lost {
         print(&lost);
     }
-    for problem in view.iter().flat_map(|v| &v.nodes).flat_map(cluster::node_problems) {
+    for problem in problems {
         print(&problem);
     }
     let row = |c: Checked| {
@@ -64,6 +62,20 @@ pub fn run(connection: &Connection, local: bool) -> Result<Exit, Failure> {
     };
     print(&table(&["NODE", "HTTP", "STATE"], &checked.into_iter().map(row).collect::<Vec<_>>()));
     Ok(exit)
+}
+
+/// The fields that come from the cluster's status are null if it does not list the node.
+fn node_json(checked: &Checked, view: Option<&ClusterView>) -> serde_json::Value {
+    let node = view.and_then(|v| v.nodes.iter().find(|n| Some(n.node_id) == checked.node));
+    serde_json::json!({
+        "node_id": checked.node,
+        "http": checked.address,
+        "ready": checked.reason.is_none(),
+        "reason": checked.reason,
+        "voter": node.map(|n| n.voter),
+        "sickness": node.and_then(|n| n.sickness.as_ref()),
+        "sickness_code": node.and_then(|n| n.sickness_code.as_ref()),
+    })
 }
 
 /// The same as that of `baton cluster`, unless a node that is alive is not ready.
@@ -291,6 +303,20 @@ mod tests {
         let found = targets(&servers, &views, views.values().next());
         assert_eq!(found.iter().map(|t| t.node).collect::<Vec<_>>(), [Some(1), Some(2), Some(3)]);
         assert_eq!(found[0].addresses, ["127.0.0.1:7601", "https://LOCALHOST:7601/"]);
+    }
+
+    #[test]
+    fn json_names_sickness_and_a_missing_vote_without_changing_readiness() {
+        let mut view = view(1, &[(1, "a:1"), (2, "b:1")]);
+        view.nodes[1].voter = false;
+        view.nodes[1].sickness = Some("its disk keeps hanging".into());
+        view.nodes[1].sickness_code = Some("hanging_disk".into());
+        let checked = Checked { node: Some(2), address: "b:1".into(), reason: None };
+        let expected = serde_json::json!({
+            "node_id": 2, "http": "b:1", "ready": true, "reason": null, "voter": false,
+            "sickness": "its disk keeps hanging", "sickness_code": "hanging_disk",
+        });
+        assert_eq!(node_json(&checked, Some(&view)), expected);
     }
 
     #[test]

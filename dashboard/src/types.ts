@@ -530,6 +530,7 @@ export type NodeView = {
   peer: string;
   principals_differ?: boolean;
   sickness?: string;
+  sickness_code?: string;
   stall: string | null;
   uptime_ms: number | null;
   version: string | null;

@@ -4,6 +4,6 @@ pub mod clocks;
 mod divergence;
 mod principals;
 pub mod quorum;
-pub mod sickness;
 pub mod status;
 pub mod upgrade;
+pub mod vitals;

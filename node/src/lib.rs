@@ -9,6 +9,7 @@
 //! | `config`, `clock`, `errors`, `placement` and other files | settings and pure helpers |
 //! | `replica/` | the state machine and the driver of each shard |
 //! | `messages/` | what nodes send to each other |
+//! | `leadership` | the policy that decides who should lead |
 //! | `state/` | what the tasks of a node share |
 //! | `requests/` | the path of a request to its shard's leader |
 //! | `health/` | status, readiness and the feature level |
@@ -22,6 +23,7 @@ mod cluster;
 mod config;
 mod errors;
 mod health;
+mod leadership;
 mod locks;
 mod messages;
 mod metrics;
@@ -55,7 +57,7 @@ pub use messages::{
     queries::{Event, FoundKeys, GroupInfo, GroupPage, GroupRead, KeySearch, RoutesQuery},
     status::{
         ClusterNode, ClusterProblem, ClusterStatus, NodeProfile, PrincipalsInUse, ShardStatus,
-        Usage,
+        Sickness, Usage,
     },
 };
 pub use panics::catch_panic;

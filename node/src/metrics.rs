@@ -136,17 +136,25 @@ fn add_node(samples: &mut Samples, inner: &Inner) -> Result {
 }
 
 fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
+    let nodes = inner.cluster().nodes;
     samples.gauge(
         "baton_stalled_nodes",
         "Nodes whose disk, shards or threads are stalled, as seen by this node.",
-        inner.cluster().nodes.iter().filter(|node| node.stall.is_some()).count(),
+        nodes.iter().filter(|node| node.stall.is_some()).count(),
     )?;
-    let vitals = inner.cluster_vitals();
-    let is_sick = |node| u64::from(vitals.describe_sickness(node).is_some());
     samples.labeled_gauge(
         "baton_node_sick",
-        "1 if the node has a slow disk or link, or keeps losing contact, as seen by this node.",
-        inner.nodes().into_keys().map(|node| ([("node_id", node.to_string())], is_sick(node))),
+        "1 if the node is slow or unsteady, cannot commit or stays behind, as seen by this node.",
+        nodes.iter().map(|n| ([("node_id", n.id.to_string())], u64::from(n.sickness.is_some()))),
+    )?;
+    let reasons = nodes.iter().filter_map(|node| {
+        let reason = node.sickness.as_ref()?.code.to_string();
+        Some(([("node_id", node.id.to_string()), ("reason", reason)], 1_u64))
+    });
+    samples.labeled_gauge(
+        "baton_node_sickness",
+        "1 for each sick node, with the code of its sickness, as seen by this node.",
+        reasons,
     )?;
     samples.gauge(
         "baton_diverged_replicas",

@@ -1,7 +1,7 @@
 //! The public handle of a running node.
 
 use crate::{
-    cluster::{bootstrap, handover},
+    cluster::{bootstrap, leaders},
     errors::{MetaRequestError, RequestError},
     health::quorum::Replicas,
     locks::lock,
@@ -307,7 +307,7 @@ impl Node {
     pub fn drain(&self) -> BoxFuture<'_, ()> {
         self.0.stopping.store(true, Ordering::Release);
         self.0.draining.store(true, Ordering::Release);
-        Box::pin(async move { handover::drain(&self.0).await })
+        Box::pin(async move { leaders::drain(&self.0).await })
     }
 
     /// Stops all tasks and closes the connections.

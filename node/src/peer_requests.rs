@@ -1,7 +1,7 @@
 //! Executes the requests of other nodes.
 
 use crate::{
-    cluster::handover,
+    cluster::leaders,
     messages::peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
     read_budget::{ReadPurpose, SMALL_READ_MAX},
     replica::queue::Outcome,
@@ -109,7 +109,7 @@ async fn answer(
             // Before the response, so that a cancellation cannot overtake it.
             inner.draining.store(true, Ordering::Release);
             let this = inner.clone();
-            inner.spawn(async move { handover::drain(&this).await });
+            inner.spawn(async move { leaders::drain(&this).await });
             PeerResponse::Transferred(Ok(()))
         }
         PeerRequest::CancelDrain => PeerResponse::Transferred(inner.cancel_own_drain()),

@@ -2,7 +2,7 @@
 //!
 //! These functions are pure: every node computes the same from the same state, which is the
 //! membership of the Raft groups. Each leader then changes its own shards (`membership.rs`,
-//! `balance.rs`), so an interrupted change continues with the next leader.
+//! `leaders.rs`), so an interrupted change continues with the next leader.
 
 use crate::raft_group::RaftGroup;
 use baton_raft::NodeId;

@@ -2,12 +2,12 @@
 
 use crate::{
     cluster::{
-        addresses, balance, bootstrap, handover, history_budget::trim_history,
-        identity::PeerVerifier, membership, moved_shards::remove_moved, stall,
+        addresses, bootstrap, history_budget::trim_history, identity::PeerVerifier, leaders,
+        membership, moved_shards::remove_moved, pings, stall,
     },
     config::{NodeConfig, storage_ident},
     errors::StartError,
-    health::{quorum, upgrade},
+    health::{quorum, upgrade, vitals},
     locks::lock,
     panics::{self, catch_panic},
     peer_requests::handle_peer_request,
@@ -100,9 +100,10 @@ fn run(
         inner.shards.iter().for_each(|shard| inner.start_driver(shard));
         inner.spawn(bootstrap::initialize_groups(inner.clone()));
         inner.spawn(bootstrap::register(inner.clone()));
-        inner.spawn(handover::exchange_status(inner.clone()));
+        inner.spawn(pings::exchange_status(inner.clone()));
         inner.spawn(quorum::log_changes(inner.clone()));
-        inner.spawn(balance::balance(inner.clone(), empty && !inner.config.join));
+        inner.spawn(leaders::run(inner.clone(), empty && !inner.config.join));
+        inner.spawn(vitals::probe_after_failed_writes(inner.clone()));
         inner.spawn(upgrade::raise_feature_level(inner.clone()));
         inner.spawn(addresses::follow(inner.clone()));
         inner.spawn(membership::place_shards(inner.clone()));

@@ -6,3 +6,4 @@ pub mod lag_cache;
 pub mod outages;
 pub mod pauses;
 pub mod served_routes;
+pub mod work;

@@ -219,6 +219,7 @@ pub struct GroupStatus {
     pub term: u64,
     pub leader: Option<NodeId>,
     pub is_leader: bool,
+    pub committed: u64,
     pub last_applied: u64,
     pub last_log: u64,
     pub voters: Vec<NodeId>,

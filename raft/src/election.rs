@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::api::NodeId;
+use crate::deliveries::Deliveries;
 use crate::group::GroupHandle;
 use crate::log_retention::VoterDisks;
 use crate::quorum::QuorumContact;
@@ -39,6 +40,7 @@ pub struct LeaderContact {
     last: Mutex<LastContact>,
     pub quorum: QuorumContact,
     pub disks: VoterDisks,
+    pub deliveries: Deliveries,
     /// When this node first had everything that its leader had.
     caught_up: OnceLock<Instant>,
 }

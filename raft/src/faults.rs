@@ -84,7 +84,7 @@ struct Table {
     promises: BTreeMap<(u16, u64), BTreeMap<NodeId, u64>>,
     counts: BTreeMap<&'static str, u64>,
     /// By the ids of the two nodes, the lower one first.
-    links: BTreeMap<(u64, u64), links::LinkFaults>,
+    links: BTreeMap<(u64, u64), links::Link>,
 }
 
 thread_local! { static TABLE: RefCell<Table> = RefCell::default(); }

@@ -46,8 +46,6 @@ pub(crate) struct Shared {
     log_size: Mutex<LogSize>,
     leader_contact: Arc<LeaderContact>,
     elections_allowed: AtomicBool,
-    /// See [`GroupHandle::set_stalled`].
-    stalled: AtomicBool,
     /// This replica or the meta group's is outvoted. See [`GroupHandle::follow_verdicts`].
     outvoted: AtomicBool,
     /// This replica itself is outvoted, and its data must not change.
@@ -109,7 +107,6 @@ impl GroupHandle {
                 log_size: Mutex::default(),
                 leader_contact,
                 elections_allowed: AtomicBool::new(true),
-                stalled: AtomicBool::new(false),
                 outvoted: AtomicBool::new(false),
                 frozen: AtomicBool::new(false),
                 transfers: AtomicU64::new(0),
@@ -206,6 +203,7 @@ impl GroupHandle {
             term: server.vote.leader_id.term,
             leader: server.current_leader,
             is_leader: running.is_ok() && self.leads(&server),
+            committed: position(data.local_committed.as_ref().map(|l| l.index)),
             last_applied: position(data.last_applied.as_ref().map(|l| l.index)),
             last_log: position(data.last_log.as_ref().map(|l| l.index)),
             voters: server.membership_config.membership().voter_ids().collect(),
@@ -218,6 +216,12 @@ impl GroupHandle {
     /// know of any since it started.
     pub fn quorum_age(&self) -> Option<Duration> {
         self.shared.leader_contact.quorum.age()
+    }
+
+    /// How long until some follower has the large entry that this leader is sending. `None` unless
+    /// its parts are getting through.
+    pub fn time_to_deliver(&self) -> Option<Duration> {
+        self.shared.leader_contact.deliveries.shortest_remaining(Instant::now())
     }
 
     /// Requests a snapshot if more than `limit` bytes were appended since the last one, or if the
@@ -266,7 +270,9 @@ impl GroupHandle {
         self.shared.store.written()
     }
 
-    pub(crate) fn allow_elections(&self, may: bool) {
+    /// Whether this node may start elections. It votes either way, and keeps a leadership that it
+    /// has.
+    pub fn allow_elections(&self, may: bool) {
         self.shared.elections_allowed.store(may, Ordering::SeqCst);
         self.may_elect();
     }
@@ -275,7 +281,6 @@ impl GroupHandle {
     /// its own.
     fn may_elect(&self) -> bool {
         let may = self.shared.elections_allowed.load(Ordering::SeqCst)
-            && !self.shared.stalled.load(Ordering::SeqCst)
             && !self.is_outvoted()
             && !self.shared.store.lacks_removed_entries();
         self.shared.raft.runtime_config().elect(may);
@@ -311,30 +316,10 @@ impl GroupHandle {
         pause
     }
 
-    /// Stops this node from leading the group, because it cannot serve it. It starts no elections,
-    /// transfers its leadership if it leads, and still votes.
-    pub async fn disable_elections(&self) {
-        self.allow_elections(false);
-        if self.status().is_leader {
-            self.transfer_leadership().await;
-        }
-    }
-
-    /// Allows this node to lead the group again.
-    pub fn enable_elections(&self) {
-        self.allow_elections(true);
-    }
-
-    /// While the node is stalled it starts no elections, whatever else allows them.
-    pub fn set_stalled(&self, stalled: bool) {
-        self.shared.stalled.store(stalled, Ordering::SeqCst);
-        self.may_elect();
-    }
-
     /// Takes this replica out of use if its data differs from a quorum's (`safety.md` 26).
     /// `is_outvoted` says in which groups that is the case. Nothing undoes a verdict.
     ///
-    /// An outvoted replica has no lease, proposes nothing and gives its leadership away. It still
+    /// An outvoted replica has no lease, proposes nothing and starts no election. It still
     /// votes, but accepts neither entries nor snapshots. If only the meta group's replica is
     /// outvoted, this one follows its leader as usual, but does not lead either.
     pub fn follow_verdicts(&self, is_outvoted: impl Fn(GroupNo) -> bool) {
@@ -354,7 +339,7 @@ impl GroupHandle {
     }
 
     /// Transfers the leadership to the voter that has replied most recently.
-    pub(crate) async fn transfer_leadership(&self) {
+    async fn transfer_leadership(&self) {
         let next = self
             .status()
             .voters

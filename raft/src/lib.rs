@@ -25,6 +25,7 @@
 mod api;
 mod checkpoint;
 mod checkpoint_store;
+mod deliveries;
 mod election;
 mod failpoint;
 mod failure;

@@ -1,21 +1,18 @@
-//! Periodic maintenance of all groups: requests snapshots and purges the log, decides who leads when
-//! disks are full, and reports groups that have failed.
+//! Periodic maintenance of all groups: requests snapshots and purges the log, notes when too many disks
+//! are full, and reports groups that have failed.
 //!
 //! openraft requests snapshots by the number of entries only. Entries differ in size, and an idle
 //! group would keep the oldest log segments forever. All entries are in memory too.
 //!
-//! A node with a full disk should not lead, because a leader appends entries. But replicas have the
-//! same data, so their disks fill together. When no quorum has space, another leader could not
-//! append entries either. Then every node keeps its role, and heartbeats and reads continue.
+//! Replicas have the same data, so their disks fill together. When no quorum has space, no leader
+//! could append entries. Then every node keeps its role, and heartbeats and reads continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use tokio::time::Instant;
-
-use crate::api::{GroupNo, GroupStatus, NodeId, RaftConfig};
+use crate::api::{GroupNo, NodeId, RaftConfig};
 use crate::failure::NodeFailure;
 use crate::group::GroupHandle;
 use crate::log_writer::LogHealth;
@@ -23,64 +20,33 @@ use crate::log_writer::LogHealth;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Interval while a requested snapshot is pending.
 const SNAPSHOT_PENDING_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a node with a full disk waits for the news that those of its peers are full too.
-const NEWS_TIME: Duration = Duration::from_millis(1_000);
 
-/// The disks of the voters of a group, as far as they decide who leads it.
+/// The disks of the voters of a group.
 #[derive(Default)]
 pub struct VoterDisks {
     own: OnceLock<Arc<LogHealth>>,
-    /// The peers that answer, and whether their disk is full. `None` until somebody reports it: then
-    /// every peer counts as one with space.
+    /// The peers that answer, and whether their disk is full. `None` until somebody reports it.
     peers: Mutex<Option<BTreeMap<NodeId, bool>>>,
-    another_should_lead: AtomicBool,
     no_quorum_has_space: AtomicBool,
 }
 
-/// Who has space for the entries of a group.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Space {
-    /// This node can lead.
-    Enough,
-    /// This node has none, but a quorum of the others has.
-    OnOthers,
-    /// A quorum answers, but too many of its disks are full.
-    NoQuorum,
-}
-
-impl Space {
-    /// `peers` as in [`VoterDisks`].
-    fn of(
-        node: NodeId,
-        is_full: bool,
-        voters: &[NodeId],
-        peers: Option<&BTreeMap<NodeId, bool>>,
-    ) -> Space {
-        let (mut answering, mut with_space) = (0, 0);
-        for voter in voters {
-            let disk = match peers {
-                _ if *voter == node => Some(is_full),
-                None => Some(false),
-                Some(peers) => peers.get(voter).copied(),
-            };
-            answering += usize::from(disk.is_some());
-            with_space += usize::from(disk == Some(false));
-        }
-        let quorum = voters.len() / 2 + 1;
-        match (with_space >= quorum, is_full) {
-            (true, true) => Space::OnOthers,
-            (false, _) if answering >= quorum => Space::NoQuorum,
-            _ => Space::Enough,
-        }
-    }
+/// Whether a quorum of the voters answers, but too many of its disks are full. `disks` says for each
+/// node that answers whether its disk is full.
+fn no_quorum_has_space(voters: &[NodeId], disks: &BTreeMap<NodeId, bool>) -> bool {
+    let answering = voters.iter().filter_map(|voter| disks.get(voter));
+    let with_space = answering.clone().filter(|is_full| !**is_full);
+    let quorum = voters.len() / 2 + 1;
+    answering.count() >= quorum && with_space.count() < quorum
 }
 
 impl VoterDisks {
-    fn update(&self, node: NodeId, voters: &[NodeId]) -> Space {
-        let is_full = self.own.get().is_some_and(|own| own.has_full_disk());
-        let space = Space::of(node, is_full, voters, self.peers().as_ref());
-        self.no_quorum_has_space.store(space == Space::NoQuorum, Ordering::Release);
-        space
+    /// Returns whether no quorum has space.
+    fn update(&self, node: NodeId, voters: &[NodeId]) -> bool {
+        let mut disks = self.peers().clone().unwrap_or_default();
+        disks.insert(node, self.own.get().is_some_and(|own| own.has_full_disk()));
+        let lacks_space = no_quorum_has_space(voters, &disks);
+        self.no_quorum_has_space.store(lacks_space, Ordering::Release);
+        lacks_space
     }
 
     // The map is consistent after every statement, so a panic elsewhere does not corrupt it.
@@ -108,11 +74,6 @@ impl GroupHandle {
     /// Whether the disk of this node is full.
     pub fn has_full_disk(&self) -> bool {
         self.leader_contact().disks.own.get().is_some_and(|own| own.has_full_disk())
-    }
-
-    /// Whether this node gives its leadership away because its disk is full, and starts no election.
-    pub fn another_should_lead(&self) -> bool {
-        self.leader_contact().disks.another_should_lead.load(Ordering::Acquire)
     }
 
     /// Whether a quorum answers, but too many of its disks are full for new entries.
@@ -167,17 +128,13 @@ pub async fn run(
     config: RaftConfig,
     failure: Arc<NodeFailure>,
 ) {
-    let (mut full_since, mut pause) = (None, Duration::ZERO);
+    let mut pause = Duration::ZERO;
     loop {
         tokio::select! { biased;
             _ = health.changed.notified() => {}
             _ = crate::tick::sleep(pause) => {}
         }
         let Some(groups) = groups() else { return };
-        full_since = full_since.filter(|_| health.has_full_disk());
-        if health.has_full_disk() {
-            full_since.get_or_insert_with(Instant::now);
-        }
         pause = INTERVAL;
         let cached = groups.iter().map(|group| (group.store().cached(), group.number())).collect();
         let too_large = limit_cache(cached, config.cached_log_bytes, &health);
@@ -196,13 +153,11 @@ pub async fn run(
                 pause = SNAPSHOT_PENDING_INTERVAL;
             }
             group.step_down_if_removed().await;
-            if status.is_leader && group.is_outvoted() {
-                group.transfer_leadership().await;
-            }
-            let space = decide_leader(&group, &status, &health, full_since).await;
+            let disks = &group.leader_contact().disks;
+            disks.own.get_or_init(|| health.clone());
             // Tests run groups without a node that reports the disks.
-            let is_reported = group.leader_contact().disks.peers().is_some();
-            nobody_has_space &= space == Space::NoQuorum && is_reported;
+            let is_reported = disks.peers().is_some();
+            nobody_has_space &= disks.update(group.node(), &status.voters) && is_reported;
         }
         health.accept_on_full_disk(nobody_has_space);
     }
@@ -219,45 +174,6 @@ fn limit_cache(mut cached: Vec<(u64, GroupNo)>, limit: u64, health: &LogHealth) 
     });
     health.cache_full.store(total / 2 > limit, Ordering::Release);
     cached.into_iter().map(|(_, group)| group).collect()
-}
-
-/// Gives the leadership away if a quorum of the others has space and this node has not.
-async fn decide_leader(
-    group: &GroupHandle,
-    status: &GroupStatus,
-    health: &Arc<LogHealth>,
-    full_since: Option<Instant>,
-) -> Space {
-    let contact = group.leader_contact();
-    let disks = &contact.disks;
-    disks.own.get_or_init(|| health.clone());
-    let space = disks.update(group.node(), &status.voters);
-    // Until the news arrives, the peers seem to have space although their disks are full too.
-    let has_news =
-        disks.peers().is_none() || full_since.is_some_and(|since| since.elapsed() >= NEWS_TIME);
-    let another = space == Space::OnOthers && has_news;
-    if another != disks.another_should_lead.swap(another, Ordering::AcqRel) {
-        group.allow_elections(!another);
-    }
-    if another && status.is_leader {
-        give_leadership_away(group).await;
-    }
-    space
-}
-
-/// Transfers the leadership to a voter with space.
-async fn give_leadership_away(group: &GroupHandle) {
-    let peers = group.leader_contact().disks.peers().clone();
-    let Some(peers) = peers else { return group.transfer_leadership().await };
-    let voters = group.voters();
-    for (to, _) in peers.into_iter().filter(|(node, is_full)| !is_full && voters.contains(node)) {
-        match group.transfer_leadership_to(to).await {
-            Ok(()) => return,
-            Err(e) => {
-                tracing::debug!(group = group.number(), to, error = e, "leadership not transferred")
-            }
-        }
-    }
 }
 
 #[cfg(test)]
@@ -277,25 +193,21 @@ mod tests {
     }
 
     #[test]
-    fn full_disk_matters_only_while_a_quorum_of_others_has_space() {
-        let space = |is_full, voters: &[NodeId], peers: &[(NodeId, bool)]| {
-            Space::of(1, is_full, voters, Some(&peers.iter().copied().collect()))
+    fn space_is_lacking_only_if_a_quorum_answers_and_too_many_of_its_disks_are_full() {
+        let lacks_space = |voters: &[NodeId], disks: &[(NodeId, bool)]| {
+            no_quorum_has_space(voters, &disks.iter().copied().collect())
         };
         let three = [1, 2, 3];
-        assert_eq!(space(false, &three, &[(2, false), (3, true)]), Space::Enough);
-        assert_eq!(space(true, &three, &[(2, false), (3, false)]), Space::OnOthers);
+        assert!(!lacks_space(&three, &[(1, false), (2, false), (3, true)]));
         // With a second full disk, or a silent peer, the third node alone could write nothing.
-        assert_eq!(space(true, &three, &[(2, false), (3, true)]), Space::NoQuorum);
-        assert_eq!(space(true, &three, &[(2, false)]), Space::NoQuorum);
-        assert_eq!(space(false, &three, &[(2, true), (3, true)]), Space::NoQuorum);
-        assert_eq!(space(true, &[1], &[]), Space::NoQuorum);
+        assert!(lacks_space(&three, &[(1, true), (2, false), (3, true)]));
+        assert!(lacks_space(&three, &[(1, true), (2, false)]));
+        assert!(lacks_space(&[1], &[(1, true)]));
         // Without a quorum, the disks are not the reason.
-        assert_eq!(space(false, &three, &[]), Space::Enough);
-        assert_eq!(space(true, &three, &[]), Space::Enough);
+        assert!(!lacks_space(&three, &[(1, false)]) && !lacks_space(&three, &[(1, true)]));
         // Node 4 has space, but no vote.
-        assert_eq!(space(true, &three, &[(2, true), (3, false), (4, false)]), Space::NoQuorum);
-        assert_eq!(Space::of(1, true, &three, None), Space::OnOthers);
-        assert_eq!(Space::of(1, true, &[], None), Space::Enough);
+        assert!(lacks_space(&three, &[(1, true), (2, true), (3, false), (4, false)]));
+        assert!(!lacks_space(&[], &[(1, true)]));
     }
 
     #[test]

@@ -19,6 +19,7 @@ use openraft::{BasicNode, OptionalSend};
 use tokio::time::Instant;
 
 use crate::api::{GroupNo, NodeId, PeerError};
+use crate::deliveries;
 use crate::election::LeaderContact;
 use crate::peer::{Delivery, Peers};
 use crate::snapshot::SnapshotData;
@@ -59,6 +60,8 @@ const LOST_ENTRY: u8 = 11;
 /// Asks whether the receiver's log excludes the sender's last committed entries. Earlier versions
 /// refuse this kind.
 const COMPARE_LOG: u8 = 12;
+/// A part that only tests the link, and that the receiver discards. Versions before 0.8 refuse it.
+const PROBE_PART: u8 = 13;
 
 /// How every version refuses a kind that it does not know. A refusal carries only a text, and
 /// nodes of Baton 0.2 compare it with this one, so it serves as a code and must not change.
@@ -103,15 +106,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 
     async fn new_client(&mut self, to: NodeId, node: &BasicNode) -> PeerClient {
         self.peers.set_address(to, &node.addr);
-        PeerClient {
-            peers: self.peers.clone(),
-            group: self.group,
-            to,
-            leader_contact: self.leader_contact.clone(),
-            refused_parts: None,
-            reported: None,
-            has_logged_loss: false,
-        }
+        PeerClient::new(self.peers.clone(), self.group, to, self.leader_contact.clone())
     }
 }
 
@@ -143,7 +138,26 @@ impl From<Failure> for RPCError<TypeConfig> {
     }
 }
 
+/// Sends `length` bytes to a peer in the way that a large entry travels. Returns whether all have
+/// arrived.
+pub async fn send_probe(peers: Peers, to: NodeId, length: usize) -> bool {
+    let client = PeerClient::new(peers, 0, to, Arc::default());
+    client.send_parts(PROBE_PART, 0, Content::Message(&vec![0; length]), |_| {}).await.is_ok()
+}
+
 impl PeerClient {
+    fn new(peers: Peers, group: GroupNo, to: NodeId, leader_contact: Arc<LeaderContact>) -> Self {
+        PeerClient {
+            peers,
+            group,
+            to,
+            leader_contact,
+            refused_parts: None,
+            reported: None,
+            has_logged_loss: false,
+        }
+    }
+
     async fn rpc<Q: serde::Serialize, R: serde::de::DeserializeOwned>(
         &self,
         kind: u8,
@@ -196,7 +210,13 @@ impl PeerClient {
         if self.refused_parts.is_none_or(|at| at.elapsed() >= PARTS_RETRY) {
             let transfer = parts::new_transfer();
             let content = Content::Message(&body);
-            match self.send_parts(MESSAGE_PART, transfer, content, |_| {}).await {
+            let mut delivery = deliveries::Delivery::begin(body.len() as u64, Instant::now());
+            let on_part = |delivered| {
+                if let Some(remaining) = delivery.advance(delivered, Instant::now()) {
+                    self.leader_contact.deliveries.record(self.to, remaining, Instant::now());
+                }
+            };
+            match self.send_parts(MESSAGE_PART, transfer, content, on_part).await {
                 Err(Failure::Refused(reason)) if reason == UNKNOWN_KIND => {
                     self.refused_parts = Some(Instant::now());
                 }

@@ -9,11 +9,20 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// A longer round trip or sync is late. A leader has one heartbeat in flight per follower, so its
-/// lease must last for two round trips.
-const LATE: Duration = Duration::from_millis(240);
-/// One round trip or sync of this length is an interruption.
-const INTERRUPTED: Duration = Duration::from_millis(480);
+#[derive(Clone, Copy)]
+struct Limits {
+    /// A longer sample is late.
+    late: Duration,
+    /// One sample of this length is an interruption.
+    interrupted: Duration,
+}
+
+/// A leader has one heartbeat in flight per follower, so its lease must last for two round trips.
+const LINK: Limits =
+    Limits { late: Duration::from_millis(240), interrupted: Duration::from_millis(480) };
+/// Syncs of 300 ms are supported, and heartbeats do not wait for them.
+const DISK: Limits =
+    Limits { late: Duration::from_millis(400), interrupted: Duration::from_millis(800) };
 /// Only the newest samples count, and only until they reach this age.
 const SAMPLES_MAX: usize = 8;
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(15);
@@ -38,6 +47,7 @@ pub struct Condition {
 
 /// The recent samples of a disk or a link.
 pub struct Timings {
+    limits: Limits,
     /// When each sample ended, and its duration. `None`: it failed.
     samples: VecDeque<(Instant, Option<Duration>)>,
     steady_since: Instant,
@@ -45,10 +55,12 @@ pub struct Timings {
     interrupted_at: Instant,
 }
 
+/// The timings of a disk.
 impl Default for Timings {
     fn default() -> Timings {
         let now = Instant::now();
         Timings {
+            limits: DISK,
             samples: VecDeque::new(),
             steady_since: now,
             interruptions: 0,
@@ -62,13 +74,18 @@ fn exceeds(took: Option<Duration>, limit: Duration) -> bool {
 }
 
 impl Timings {
+    pub fn of_link() -> Timings {
+        Timings { limits: LINK, ..Timings::default() }
+    }
+
     /// Adds a sample. `took` is `None` after a failure.
     pub fn record(&mut self, took: Option<Duration>, now: Instant) {
-        if exceeds(took, INTERRUPTED) {
+        let Limits { late, interrupted } = self.limits;
+        if exceeds(took, interrupted) {
             if now > self.interrupted_at + RECURRENCE {
                 self.interruptions = 0;
             }
-            let is_new = self.samples.back().is_some_and(|(_, last)| !exceeds(*last, INTERRUPTED));
+            let is_new = self.samples.back().is_some_and(|(_, last)| !exceeds(*last, interrupted));
             self.interruptions += usize::from(is_new);
             self.interrupted_at = now;
         }
@@ -76,7 +93,7 @@ impl Timings {
             self.samples.pop_front();
         }
         self.samples.push_back((now, took));
-        if exceeds(took, INTERRUPTED) || exceeds(took, LATE) && self.condition(now).is_poor {
+        if exceeds(took, interrupted) || exceeds(took, late) && self.condition(now).is_poor {
             self.steady_since = now;
         }
     }
@@ -84,7 +101,7 @@ impl Timings {
     pub fn condition(&self, now: Instant) -> Condition {
         let recent = self.samples.iter().filter(|(at, _)| now <= *at + SAMPLE_AGE_MAX);
         let mut late: Vec<_> =
-            recent.map(|(_, took)| *took).filter(|took| exceeds(*took, LATE)).collect();
+            recent.map(|(_, took)| *took).filter(|took| exceeds(*took, self.limits.late)).collect();
         late.sort_unstable();
         let slow = late.iter().rev().flatten().nth(REPEATED - 1);
         Condition {
@@ -104,7 +121,7 @@ mod tests {
 
     /// The condition `idle_s` after the last of these samples, which are a second apart.
     fn condition(samples_ms: &[u64], idle_s: u64) -> Condition {
-        let mut timings = Timings::default();
+        let mut timings = Timings::of_link();
         let mut now = timings.steady_since;
         for ms in samples_ms {
             now += Duration::from_secs(1);
@@ -120,6 +137,16 @@ mod tests {
         let slow =
             Condition { is_poor: true, slow_ms: Some(300), is_flapping: false, steady_ms: 1_000 };
         assert_eq!(condition(&[400, 1, 300, 350, 1], 0), slow);
+    }
+
+    #[test]
+    fn a_disk_at_the_supported_limit_is_steady() {
+        let mut disk = Timings::default();
+        let now = disk.steady_since + Duration::from_secs(9);
+        for _ in 0..SAMPLES_MAX {
+            disk.record(Some(Duration::from_millis(330)), now);
+        }
+        assert_eq!(disk.condition(now), Condition { steady_ms: 9_000, ..Condition::default() });
     }
 
     #[test]

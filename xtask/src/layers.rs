@@ -96,7 +96,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     (
         "node",
         &["state"],
-        &[&["lag_cache", "outages", "pauses", "served_routes"], &["inner"], &["hosts"]],
+        &[&["lag_cache", "outages", "pauses", "served_routes", "work"], &["inner"], &["hosts"]],
     ),
     (
         "node",
@@ -106,7 +106,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     (
         "node",
         &["health"],
-        &[&["clocks", "divergence", "principals", "quorum", "sickness", "upgrade"], &["status"]],
+        &[&["clocks", "divergence", "principals", "quorum", "upgrade", "vitals"], &["status"]],
     ),
     ("node", &["cluster"], CLUSTER_LAYERS),
     (
@@ -206,7 +206,7 @@ const NODE_LAYERS: Layers = &[
     &["config"],
     &["replica"],
     &["messages"],
-    &["state"],
+    &["leadership", "state"],
     &["requests"],
     &["health"],
     &["cluster", "reads"],
@@ -223,8 +223,9 @@ const REPLICA_LAYERS: Layers = &[
 ];
 
 const CLUSTER_LAYERS: Layers = &[
-    &["bootstrap", "handover", "history_budget", "identity", "moved_shards"],
-    &["balance", "drain", "stall"],
+    &["balance", "bootstrap", "history_budget", "identity", "moved_shards", "pings"],
+    &["leaders"],
+    &["drain", "stall"],
     &["membership"],
     &["addresses"],
 ];

@@ -55,7 +55,8 @@ const BATCH_LIMIT: Duration = Duration::from_secs(25 * 60);
 /// openraft's suites have timeouts of their own.
 const ALONE: [&str; 2] = ["node/node bound::", "openraft_suite"];
 /// Deterministic tests that are too slow for README's test command. The system tier runs them.
-const LONG_TESTS: [&str; 4] = [
+const LONG_TESTS: [&str; 5] = [
+    "leadership::tests::every_state",
     "conversion::random_walks::mixed_groups_keep",
     "outages::the_group_is_balanced_after_an_outage",
     "crash::acknowledged_records_survive",

@@ -114,9 +114,13 @@ pub struct NodeView {
     /// Why the node is stalled; null if it is not.
     #[serde(default)]
     pub stall: Option<String>,
-    /// In what way the node is slow or unsteady; absent if it is neither.
+    /// In what way the node is sick, and what to check; absent if it is well.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sickness: Option<String>,
+    /// The same for programs: `slow_disk`, `hanging_disk`, `slow_link`, `flapping_link`,
+    /// `cannot_commit`, `behind` or `no_meta_leader`. Later versions may add codes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sickness_code: Option<String>,
     /// Which of the node's data differs from that of other nodes; absent if none does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub divergence: Option<String>,

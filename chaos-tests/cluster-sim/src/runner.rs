@@ -323,4 +323,6 @@ async fn finish(cluster: &Arc<Cluster>) {
     }
     pause(10).await;
     cluster.observed().now_ms = now;
+    // The simulator and the cluster refer to each other, so neither is ever freed.
+    cluster.disks.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clear();
 }

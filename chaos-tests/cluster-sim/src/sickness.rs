@@ -10,10 +10,12 @@ use baton_raft::faults::{
     self,
     links::{self, LinkFaults},
 };
+use madsim::rand::{Rng, thread_rng};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Sickness {
-    /// The node's links to one or both of its `peers` are slow or lose packets.
+    /// The node's links to one or both of its `peers` are slow or thin, lose packets, or refuse new
+    /// connections.
     BadLinks {
         faults: LinkFaults,
         peers: usize,
@@ -35,6 +37,8 @@ pub enum Outage {
     Crash,
     Pause,
     Cut(Cut),
+    /// One connection to a peer stalls for good, while the others work.
+    StalledConnection,
 }
 
 /// Which directions are cut between the node and each of its two peers.
@@ -61,6 +65,11 @@ impl Outage {
             (Outage::Pause, true) => cluster.sim.pause(cluster.host(node)),
             (Outage::Pause, false) => cluster.sim.resume(cluster.host(node)),
             (Outage::Cut(cut), _) => cut.set(cluster, node, is_active),
+            (Outage::StalledConnection, true) => {
+                let peers = cluster.others(node);
+                links::stall_connection(node, peers[thread_rng().gen_range(0..peers.len())]);
+            }
+            (Outage::StalledConnection, false) => {}
         }
     }
 }
@@ -106,7 +115,7 @@ pub fn set_sync_time(cluster: &Cluster, node: u64, ms: Ms) {
 pub fn set_distance(round_trip_ms: Ms) {
     for a in NODES {
         for b in NODES.filter(|b| *b > a) {
-            links::set(a, b, LinkFaults { round_trip_ms, loss_pct: 0 });
+            links::set(a, b, LinkFaults { round_trip_ms, ..LinkFaults::default() });
         }
     }
 }

@@ -68,7 +68,8 @@ fn build_server_for_test() -> Result<(), String> {
     without_package(&mut cargo).args(["build", "--quiet", "-p", "baton-server", "--profile"]);
     cargo.arg(profile.unwrap_or("dev".as_ref()));
     cargo.arg("--target-dir").arg(profile_dir.with_file_name("")).current_dir(workspace_root());
-    let built = cargo.output().map_err(|e| format!("cannot start cargo to build the server: {e}"))?;
+    let built =
+        cargo.output().map_err(|e| format!("cannot start cargo to build the server: {e}"))?;
     if built.status.success() {
         return Ok(());
     }

@@ -371,6 +371,12 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Cluster(&["live"]),
     },
     SeededBug {
+        number: 244,
+        what: "a leader that cannot commit keeps its shard",
+        rule: 41,
+        found_by: Cluster(&["live"]),
+    },
+    SeededBug {
         number: 134,
         what: "a removed leader transfers its leadership without ending its lease checks",
         rule: 20,

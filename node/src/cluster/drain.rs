@@ -1,7 +1,7 @@
-//! Starts and cancels the drain of a node for an operator. `handover.rs` transfers the leaderships.
+//! Starts and cancels the drain of a node for an operator. `leaders.rs` transfers the leaderships.
 
 use crate::{
-    cluster::handover,
+    cluster::pings::ping,
     errors::MetaRequestError,
     messages::peer::{PeerRequest, PeerResponse},
     placement::Nodes,
@@ -33,7 +33,7 @@ impl Inner {
         for node in nodes {
             let status = match *node == self.config.node {
                 true => Some(self.brief_status()),
-                false => handover::ping(self, *node, self.own_status(), TIMEOUT).await,
+                false => ping(self, *node, self.own_status(), TIMEOUT).await,
             };
             let state = match status.filter(|status| status.details.can_store()) {
                 Some(status) if status.draining => State::Draining,

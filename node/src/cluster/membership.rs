@@ -13,7 +13,10 @@
 //! a node id whose directory was lost never votes again (`safety.md` 22).
 
 use crate::{
-    cluster::drain::{State, list},
+    cluster::{
+        drain::{State, list},
+        leaders::reclaim_from_removed_nodes,
+    },
     errors::MetaRequestError,
     locks::lock,
     messages::peer::{NodeChange, NodeChangeStatus, PeerRequest, PeerResponse},
@@ -223,27 +226,7 @@ pub async fn place_shards(inner: Arc<Inner>) {
             }
         }
         if inner.leads(META) && inner.quorum_answers(META) {
-            reclaim_leaderships(&inner, &cluster).await;
-        }
-    }
-}
-
-/// Asks removed nodes to hand over the shards that they lead.
-///
-/// A removed node votes in a shard until the shard has moved, so it can still be elected. It is not
-/// draining if it has restarted or was unreachable. It would never move the shard itself, because it
-/// no longer learns the voters of the meta group.
-async fn reclaim_leaderships(inner: &Inner, cluster: &Nodes) {
-    for (no, voters) in inner.shard_voters() {
-        if inner.leader(no).is_none_or(|leader| cluster.contains(&leader)) {
-            continue;
-        }
-        let shard = no.shard();
-        for &to in voters.intersection(cluster).filter(|node| inner.is_available(**node)) {
-            match inner.transfer(shard, to).await {
-                Ok(()) => break,
-                Err(reason) => tracing::debug!(shard, to, %reason, "leadership not transferred"),
-            }
+            reclaim_from_removed_nodes(&inner, &cluster).await;
         }
     }
 }

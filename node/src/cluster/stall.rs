@@ -4,12 +4,7 @@
 //! the watchdog runs on that thread, and takes no lock that a stalled task could hold. It counts its
 //! own turns instead of time: a process that was suspended as a whole is not stalled.
 
-use crate::{
-    cluster::handover::{self, PING_TIMEOUT},
-    locks::lock,
-    raft_group::META,
-    state::inner::Inner,
-};
+use crate::{cluster::leaders, locks::lock, raft_group::META, state::inner::Inner};
 use baton_raft::RaftNode;
 use std::{sync::Arc, time::Duration};
 
@@ -78,17 +73,11 @@ fn report(inner: &Inner, stall: Option<String>) {
         None => return,
         Some(_) => {}
     }
-    for group in inner.raft_groups().filter_map(|no| inner.group(no)) {
-        group.set_stalled(stall.is_some());
-    }
+    leaders::set_campaigns(inner, &inner.leadership_view());
 }
 
 /// Tells the peers why, and asks those that can work to take over.
 async fn give_way(inner: &Inner) {
-    let mut targets = Vec::new();
-    for node in inner.other_nodes() {
-        let status = handover::ping(inner, node, inner.brief_status(), PING_TIMEOUT).await;
-        targets.extend(status.filter(|status| !status.draining).map(|_| node));
-    }
-    handover::hand_over(inner, &targets).await;
+    let view = leaders::fresh_view(inner, inner.brief_status()).await;
+    leaders::hand_over(inner, &view).await;
 }

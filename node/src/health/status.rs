@@ -68,7 +68,7 @@ impl Inner {
                 free_bytes: Some(self.budget.own_free()),
                 profile: self.profile_of(self.config.node),
                 checksums: self.checksum_reports(),
-                vitals: self.own_vitals(),
+                vitals: self.own_vitals().map(Box::new),
             },
         }
     }
@@ -122,7 +122,7 @@ impl Inner {
     pub fn cluster(&self) -> ClusterStatus {
         let image = self.meta.image();
         let peers = lock(&self.peers).clone();
-        let (this, vitals) = (self.config.node, self.cluster_vitals());
+        let (this, view) = (self.config.node, self.leadership_view());
         let (mut members, voters) = (self.nodes(), self.voters());
         let known = members.keys().chain(image.directories.keys());
         let next_node = known.max().map_or(1, |id| id + 1);
@@ -138,7 +138,8 @@ impl Inner {
             draining: if *id == this {
                 self.draining.load(Ordering::Acquire)
             } else {
-                peers.get(id).is_some_and(|p| p.status.draining)
+                // A stalled or full node refuses leaderships too, but is not draining.
+                peers.get(id).is_some_and(|p| p.status.draining && p.status.details.can_store())
             },
             version: if *id == this {
                 Some(upgrade::version())
@@ -151,7 +152,7 @@ impl Inner {
                 let alive = peers.get(id).filter(|p| p.is_alive(self.now()));
                 alive.and_then(|p| p.status.details.stall.clone())
             },
-            sickness: vitals.describe_sickness(*id),
+            sickness: view.sickness(*id),
             divergence: self.describe_divergence(*id),
             clock_offset_ms: self.clock_offset_ms(*id),
             profile: self.profile_of(*id),

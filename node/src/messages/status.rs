@@ -6,12 +6,12 @@ use baton_coordinator::{
     decide::Silence,
     types::{
         encoding::{FeatureLevel, since_v0_2},
-        ids::{GroupId, Term, TopicName},
+        ids::{GroupId, Millis, Term, TopicName},
     },
 };
 use baton_raft::{Condition, NodeId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How far a node is in joining or forming a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,6 +30,7 @@ pub enum Phase {
 pub struct NodeStatus {
     pub http: String,
     pub phase: Phase,
+    /// The node accepts no leaderships: it is draining or stalled, or it alone lacks disk space.
     pub draining: bool,
     pub shards: u16,
     /// The ids of the nodes of its cluster. While the cluster forms: of the initial nodes in its
@@ -80,10 +81,11 @@ pub struct NodeDetails {
     pub checksums: BTreeMap<RaftGroup, ChecksumReport>,
     /// None before version 0.7.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub vitals: Option<Vitals>,
+    pub vitals: Option<Box<Vitals>>,
 }
 
-/// What a node has measured of its disk and links.
+/// What a node has measured of its disk, its links and its work. Version 0.7 reports only the first
+/// three fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Vitals {
@@ -91,6 +93,36 @@ pub struct Vitals {
     pub links: BTreeMap<NodeId, Condition>,
     /// The node hears from a leader of the meta group that has a quorum.
     pub has_meta_leader: bool,
+    /// If it does not: for how long.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub meta_silence_ms: Option<Millis>,
+    /// The Raft groups that the node leads, but in which it does not commit.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub overdue: BTreeMap<RaftGroup, OverdueWrite>,
+    /// The Raft groups in which the node's replica stays behind its leader's.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub behind: BTreeSet<RaftGroup>,
+    /// The Raft groups whose entries the node cannot apply.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped: BTreeSet<RaftGroup>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_write: Option<FailedWrite>,
+}
+
+/// An entry that has waited too long for a quorum, and is not about to commit.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct OverdueWrite {
+    pub waited_ms: Millis,
+    /// Its parts are still reaching a follower.
+    pub is_advancing: bool,
+}
+
+/// The last time that a node gave a leadership away because it could not commit.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FailedWrite {
+    pub ms_ago: Millis,
+    /// None until a probe has shown that the node's links carry large entries.
+    pub cleared_ms_ago: Option<Millis>,
 }
 
 impl NodeDetails {
@@ -212,13 +244,21 @@ pub struct ClusterNode {
     pub version: Option<String>,
     /// Why the node makes no progress.
     pub stall: Option<String>,
-    /// In what way the node is slow or unsteady, and what to check.
-    pub sickness: Option<String>,
+    pub sickness: Option<Sickness>,
     /// Which of its data differs from that of other nodes.
     pub divergence: Option<String>,
     /// How far its wall clock is ahead of that of the cluster, in ms. None if that is unknown.
     pub clock_offset_ms: Option<i64>,
     pub profile: NodeProfile,
+}
+
+/// Why the leadership policy rates a node as sick.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sickness {
+    /// For programs, such as `slow_disk`.
+    pub code: &'static str,
+    /// What is wrong, and what to check.
+    pub text: String,
 }
 
 /// The Raft group of a shard as one node sees it.

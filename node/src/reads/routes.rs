@@ -1,5 +1,6 @@
 //! Reads of routes, which wait for a change. Every node that hosts the group serves them from its
-//! own replica, and asks the leader only before it says that a key does not exist.
+//! own replica. It asks the leader before it says that a key does not exist, and while its replica
+//! stays behind.
 
 use super::sizes::ITEM_BYTES;
 use crate::{
@@ -49,7 +50,9 @@ impl Inner {
     pub async fn routes(&self, query: RoutesQuery) -> Result<Option<Routes>, RequestError> {
         let no = self.raft_group_of(&query.group);
         let result = match self.leader(no).filter(|leader| *leader != self.config.node) {
-            Some(leader) if !self.hosts(no) => self.forward_routes(leader, query).await,
+            Some(leader) if !self.hosts(no) || self.is_behind(no) => {
+                self.forward_routes(leader, query).await
+            }
             Some(leader) => match self.hosted_routes(&query).await {
                 // The caller may have added the key just now, and this replica may lag.
                 result if lacks_key(&query, &result) => self.forward_routes(leader, query).await,
@@ -133,9 +136,10 @@ impl Inner {
     ) -> Result<(Arc<Group>, tokio::sync::watch::Receiver<()>), GroupError> {
         let shard = shard_of(group, self.config.shards);
         let shared = &self.shards[usize::from(shard)];
-        // A replica that is cut off would serve outdated routes for as long as that lasts.
+        // A replica that is cut off or behind would serve outdated routes for as long as that lasts.
         if !self.hosts(RaftGroup::of(shard))
             || !self.quorum_answers(RaftGroup::of(shard))
+            || self.is_behind(RaftGroup::of(shard))
             || shared.stopped().is_some()
         {
             let reason = format!("this node has no current replica of shard {shard}");

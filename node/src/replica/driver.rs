@@ -136,9 +136,6 @@ pub struct ShardDriver {
     /// The number of leadership transfers when this node began to serve that term. Once it grows,
     /// the node takes no more requests in the term, and lease checks do not cover the fast path.
     transfers_before: u64,
-
-    /// When elections were last disabled because the shard is stopped on this node.
-    elections_disabled: Option<Millis>,
 }
 
 impl ShardDriver {
@@ -183,7 +180,6 @@ impl ShardDriver {
             catch_up_retry: 0,
             last_led: 0,
             transfers_before: 0,
-            elections_disabled: None,
         }
     }
 

@@ -196,7 +196,12 @@ impl Inner {
 
     /// Whether the disk of this node is full and others, which have space, should lead its groups.
     pub fn gives_way(&self) -> bool {
-        self.raft_groups().any(|no| self.group(no).is_some_and(|group| group.another_should_lead()))
+        lock(&self.work).gives_way_for_space
+    }
+
+    /// Whether this node's replica of a Raft group stays behind its leader's.
+    pub fn is_behind(&self, no: RaftGroup) -> bool {
+        lock(&self.work).behind.contains(&no)
     }
 
     pub fn is_disk_full(&self) -> bool {

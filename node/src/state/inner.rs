@@ -13,7 +13,10 @@ use crate::{
         driver::{QUEUE_CAPACITY, ShardDriver},
         state_machine::{SharedMetadata, SharedShard},
     },
-    state::{lag_cache::LagCache, outages::Outages, pauses::Pauses, served_routes::ServedRoutes},
+    state::{
+        lag_cache::LagCache, outages::Outages, pauses::Pauses, served_routes::ServedRoutes,
+        work::Work,
+    },
 };
 use baton_coordinator::{
     shard::shard_of,
@@ -76,6 +79,7 @@ pub struct Inner {
     pub stopping: AtomicBool,
     /// Why this node makes no progress.
     pub stall: Mutex<Option<String>>,
+    pub work: Mutex<Work>,
     pub budget: Arc<NodeBudget>,
     /// For the reads of this node's clients.
     pub reads: ReadBudget,
@@ -128,6 +132,7 @@ impl Inner {
             draining: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             stall: Mutex::default(),
+            work: Mutex::default(),
             transferring: tokio::sync::Mutex::default(),
             status_wanted: Notify::new(),
             peer_lost: Notify::new(),

@@ -61,6 +61,9 @@ fn invalid(what: &str) -> io::Error {
 
 impl Incoming {
     /// Adds a part of a message with log entries.
+    ///
+    /// A new message displaces an unfinished one, whose sender gets an error. If it started over
+    /// instead, a deposed leader and its successor would displace each other forever.
     pub fn add_to_message(&self, part: Part, bytes: &[u8]) -> io::Result<Received> {
         if part.length > MAX_MESSAGE {
             return Err(invalid("the message is too large"));
@@ -68,6 +71,9 @@ impl Incoming {
         let mut transfers = lock(&self.transfers);
         let message = transfers.message.get_or_insert_default();
         if message.0 != part.transfer {
+            if part.offset > 0 {
+                return Err(invalid("the start of the message is missing"));
+            }
             *message = (part.transfer, Vec::new());
         }
         if part.offset == message.1.len() as u64 {
@@ -233,5 +239,21 @@ async fn renew_promise(raft: &Raft, vote: Vote) -> io::Result<SnapshotResponse<T
         Ok(_) => Ok(SnapshotResponse::new(vote)),
         Err(AppendError::HigherVote(higher)) => Ok(SnapshotResponse::new(higher)),
         Err(conflict) => Err(io::Error::other(conflict.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_displaced_message_cannot_displace_its_successor() {
+        let incoming = Incoming::default();
+        let add = |transfer, offset| {
+            let part = Part { transfer, length: 4, offset };
+            incoming.add_to_message(part, b"ab").ok().map(|received| received.until)
+        };
+        assert_eq!([add(1, 0), add(2, 0), add(1, 2), add(2, 2)], [Some(2), Some(2), None, Some(4)]);
+        assert_eq!(incoming.take_message(2).unwrap(), b"abab");
     }
 }

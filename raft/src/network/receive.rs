@@ -9,12 +9,12 @@ use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteResponse};
 use tokio::time::Instant;
 
 use super::incoming::Incoming;
-use super::parts::Part;
+use super::parts::{Part, Received};
 use super::replica::Replica;
 use super::wire::{AppendResponse, VoteRequest};
 use super::{
-    APPEND, COMPARE_LOG, LOST_ENTRY, MESSAGE_END, MESSAGE_PART, PRE_VOTE, SNAPSHOT, SNAPSHOT_END,
-    SNAPSHOT_PART, TRANSFER, UNKNOWN_KIND, VOTE,
+    APPEND, COMPARE_LOG, LOST_ENTRY, MESSAGE_END, MESSAGE_PART, PRE_VOTE, PROBE_PART, SNAPSHOT,
+    SNAPSHOT_END, SNAPSHOT_PART, TRANSFER, UNKNOWN_KIND, VOTE,
 };
 use crate::api::GroupNo;
 use crate::log_writer::LogHealth;
@@ -57,6 +57,11 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
             }
             let bytes = bytes_after(&part, body).unwrap_or_default();
             reply(raft.extension::<Incoming>().add_to_message(part, bytes))
+        }
+        PROBE_PART => {
+            let part: Part = request!();
+            let until = part.offset + bytes_after(&part, body).unwrap_or_default().len() as u64;
+            reply(Ok::<_, String>(Received { until, stored_us: 0 }))
         }
         SNAPSHOT_PART => {
             let part: Part = request!();

@@ -9,9 +9,10 @@ use tokio::time::Instant;
 
 use super::{RaftNode, Shared, lock};
 use crate::api::NodeId;
-use crate::network::POSITIONS;
+use crate::network::{POSITIONS, send_probe};
 use crate::peer::Delivery;
-use crate::timings::Condition;
+use crate::runtime::BoxFuture;
+use crate::timings::{Condition, Timings};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Long enough to tell a very slow link from a broken one.
@@ -37,7 +38,8 @@ async fn probe(node: Weak<Shared>, to: NodeId, statement: Vec<u8>) -> Option<()>
     let (peers, sent) = (node.upgrade()?.peers.clone(), Instant::now());
     let reply = peers.call(to, 0, POSITIONS, statement, Delivery::Normal, TIMEOUT).await;
     let round_trip = reply.ok().map(|_| sent.elapsed());
-    lock(&node.upgrade()?.links).entry(to).or_default().record(round_trip, Instant::now());
+    let node = node.upgrade()?;
+    lock(&node.links).entry(to).or_insert_with(Timings::of_link).record(round_trip, Instant::now());
     Some(())
 }
 
@@ -46,6 +48,12 @@ impl RaftNode {
     pub fn link_conditions(&self) -> BTreeMap<NodeId, Condition> {
         let links = lock(&self.shared.links);
         links.iter().map(|(peer, timings)| (*peer, timings.condition(Instant::now()))).collect()
+    }
+
+    /// Sends `length` bytes to a peer in the way that a large entry travels. Returns whether all have
+    /// arrived.
+    pub fn probe_bandwidth(&self, to: NodeId, length: usize) -> BoxFuture<'static, bool> {
+        Box::pin(send_probe(self.shared.peers.clone(), to, length))
     }
 
     /// The condition of the log's disk.

@@ -106,7 +106,7 @@ async fn connect_with(
         let mut stream = own.secure_outgoing(stream, address).await?;
         #[cfg(madsim)]
         {
-            stream = crate::faults::links::degrade(stream, own.node, to);
+            stream = crate::faults::links::degrade(stream, own.node, to)?;
         }
         connect_handshake(&mut stream, own, to, secret).await?;
         exchange_statements(&mut stream, &own.restore_guard, to).await?;

@@ -17,6 +17,7 @@ async fn leader_without_a_committed_entry_does_not_change_the_members() {
     c.nodes[&1].0.initialize(1, c.addresses.clone()).await.unwrap();
     let first = c.leader(1).await;
     let (next, full) = (first % 3 + 1, (first + 1) % 3 + 1);
+    c.group(full, 1).allow_elections(false);
     c.disks[&full].0.set_full(true);
     eventually_async("the disk is full", async || {
         let leader = c.leader(1).await;

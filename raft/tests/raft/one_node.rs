@@ -289,9 +289,10 @@ async fn replace_leader(election_min_ms: u64) -> (Vec<RaftNode>, usize) {
         None
     };
     let old = eventually_async("the group has a leader", async || leader().await).await;
+    groups[old].allow_elections(false);
     eventually_async("the other node leads", async || {
         // A transfer is refused after a late heartbeat.
-        groups[old].disable_elections().await;
+        let _ = groups[old].transfer_leadership_to(2 - old as u64).await;
         groups[1 - old].barrier().await
     })
     .await;
@@ -299,7 +300,7 @@ async fn replace_leader(election_min_ms: u64) -> (Vec<RaftNode>, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_with_disabled_elections_transfers_its_leadership() {
+async fn a_transfer_needs_no_election_timeout_and_is_counted() {
     // No election timeout expires during the test.
     let (nodes, old) = replace_leader(600_000).await;
     assert!(nodes[old].transfer_count(1).unwrap() > 0);
@@ -313,9 +314,13 @@ async fn node_with_disabled_elections_leads_only_after_they_are_enabled() {
     let (nodes, old) = replace_leader(800).await;
     let groups: Vec<GroupHandle> = nodes.iter().map(|n| n.group(1).unwrap()).collect();
     // Now only the node that may not start elections is left to lead.
-    groups[1 - old].disable_elections().await;
+    groups[1 - old].allow_elections(false);
+    eventually_async("a transfer begins", async || {
+        groups[1 - old].transfer_leadership_to(1 + old as u64).await
+    })
+    .await;
     tokio::time::sleep(Duration::from_millis(300)).await;
-    groups[old].enable_elections();
+    groups[old].allow_elections(true);
     eventually_async("the enabled node leads", async || groups[old].barrier().await).await;
     for node in nodes {
         node.shutdown().await;
@@ -392,7 +397,7 @@ async fn node_with_disabled_elections_still_votes() {
     let leads = async |n: u64| group(n).barrier().await.is_ok();
     let (other, first) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let term = group(leader).status().term;
-    group(first).disable_elections().await;
+    group(first).allow_elections(false);
     nodes[&leader].shutdown().await;
     eventually_async("the other node leads", async || leads(other).await).await;
     assert_eq!(

@@ -30,6 +30,7 @@ const LABELS: &[(&str, &str)] = &[
     ("node_id", "The node that the sample is about"),
     ("protocol", "`consumer` or `classic`"),
     ("raft_group", "`meta` for topics and settings, or `shard-N`"),
+    ("reason", "Why a node is [sick](../operations/runbook.md#batonnodesick)"),
     ("route", "The operation's path, such as `/v1/groups/{group}`, or `other`"),
     ("state", "The [group's state](http.md#groupstate); for shards, `active` or `loading`"),
     ("version", "The server's version"),
@@ -39,6 +40,7 @@ const LABELS: &[(&str, &str)] = &[
 const WITHOUT_SAMPLES: &[(&str, &[&str])] = &[
     ("baton_group_suspended_keys", &["group", "cause"]),
     ("baton_group_", &["group"]),
+    ("baton_node_sickness", &["node_id", "reason"]),
     ("baton_certificate_", &["file"]),
     ("baton_file_", &["file"]),
 ];

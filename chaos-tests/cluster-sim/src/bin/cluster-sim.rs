@@ -46,7 +46,7 @@ usage: cluster-sim COMMAND
     const BUG_SEEDS: u64 = 10_000;
     /// The fault that exposes each seeded bug. The search runs only the seeds that repeat this
     /// fault, which are about one in a hundred. For a bug without a row, it runs all seeds.
-    const EXPOSED_BY: [(u8, &str); 11] = [
+    const EXPOSED_BY: [(u8, &str); 12] = [
         (7, "leader disconnected after a transfer"),
         (11, "voter loses power after its vote"),
         (12, "power loss while the disks of followers lag"),
@@ -58,6 +58,7 @@ usage: cluster-sim COMMAND
         (241, "sick node: slow links"),
         (242, "sick node: recurring crashes"),
         (243, "sick node: recurring lapses"),
+        (244, "sick node: refused connections"),
     ];
 
     pub fn main() -> Result<()> {

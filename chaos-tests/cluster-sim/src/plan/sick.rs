@@ -78,12 +78,25 @@ impl Draw<'_> {
 pub(super) fn slow_links(draw: &mut Draw) -> Step {
     // In the narrow range, the leader's lease has gaps but its followers still hear from it.
     let round_trip_ms = if draw.pct(35) { draw.range(240, 600) } else { draw.scale(50, 2_000) };
-    draw.bad_links(LinkFaults { round_trip_ms, loss_pct: 0 })
+    draw.bad_links(LinkFaults { round_trip_ms, ..LinkFaults::default() })
 }
 
 pub(super) fn lossy_links(draw: &mut Draw) -> Step {
     let loss_pct = draw.scale(1, 60);
-    draw.bad_links(LinkFaults { round_trip_ms: 0, loss_pct })
+    draw.bad_links(LinkFaults { loss_pct, ..LinkFaults::default() })
+}
+
+pub(super) fn thin_links(draw: &mut Draw) -> Step {
+    let kbit_per_s = Some(draw.scale(1_000, 32_000));
+    draw.bad_links(LinkFaults { kbit_per_s, ..LinkFaults::default() })
+}
+
+pub(super) fn refused_connections(draw: &mut Draw) -> Step {
+    draw.bad_links(LinkFaults { refuses_connections: true, ..LinkFaults::default() })
+}
+
+pub(super) fn stalled_connections(draw: &mut Draw) -> Step {
+    draw.recurring(Outage::StalledConnection)
 }
 
 pub(super) fn cut_links(draw: &mut Draw) -> Step {

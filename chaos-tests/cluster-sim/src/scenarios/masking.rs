@@ -3,7 +3,7 @@
 
 use super::{
     super::{
-        harness::{Cluster, NODES},
+        harness::{Cluster, NODES, http},
         members::{self, Process, group},
         plan::Ms,
         runner::{as_admin, pause},
@@ -14,6 +14,7 @@ use super::{
 };
 use baton_checkers::worker_log::WorkerRecord;
 use baton_client::Admin;
+use baton_coordinator::shard::shard_of;
 use baton_raft::faults;
 use madsim::rand::{Rng, thread_rng};
 use std::sync::Arc;
@@ -24,6 +25,10 @@ const REQUEST_MS: Ms = 15_000;
 const TAKEOVER_SESSIONS: u64 = 4;
 /// How long an election may take on slow disks or links.
 const ELECTION_MS: Ms = 10_000;
+/// The size of a key in a large write.
+const KEY_BYTES: usize = 240;
+/// The most keys of the large writes of a run, in order: 16 kB, 250 kB and 4 MB.
+const LARGE_WRITES: [usize; 3] = [64, 1_024, 16_384];
 
 /// Keeps a node sick for `ms`. Node 0 is the leader of the first group.
 pub async fn sicken_node(cluster: &Arc<Cluster>, node: u64, sickness: Sickness, ms: Ms) -> bool {
@@ -33,6 +38,11 @@ pub async fn sicken_node(cluster: &Arc<Cluster>, node: u64, sickness: Sickness, 
     cluster.event(format!("node {node} falls sick"));
     cluster.observed().sick_node = Some((node, sickness));
     let requests = madsim::task::spawn(check_requests(cluster.clone(), end));
+    let large_writes = madsim::task::spawn(check_large_writes(cluster.clone(), ms));
+    // A node that has just restarted or resumed may be behind for a moment.
+    if matches!(sickness, Sickness::BadLinks { .. }) {
+        madsim::task::spawn(check_routes(cluster.clone(), node, end));
+    }
     for g in 0..cluster.plan.groups {
         madsim::task::spawn(check_takeovers(cluster.clone(), g, end));
     }
@@ -40,7 +50,7 @@ pub async fn sicken_node(cluster: &Arc<Cluster>, node: u64, sickness: Sickness, 
     cluster.event(format!("node {node} is well again"));
     cluster.observed().sick_node = None;
     check_recovery(cluster).await;
-    requests.await.is_ok()
+    requests.await.is_ok() && large_writes.await.is_ok()
 }
 
 /// Kills a leader while every sync takes `sync_ms`, and waits until all shards are served again.
@@ -105,6 +115,64 @@ async fn check_requests(cluster: Arc<Cluster>, end: Ms) {
         }
         pause(thread_rng().gen_range(0..cluster.plan.session_ms / 2)).await;
     }
+}
+
+/// Adds from 1 kB to 4 MB of keys at once, in a group that shares its shard with the first group.
+/// The writes are spread over `ms`, and each comes from a new client that starts on the sick node.
+async fn check_large_writes(cluster: Arc<Cluster>, ms: Ms) {
+    for (name, most) in names_in_first_shard(&cluster, "import").zip(LARGE_WRITES) {
+        pause(thread_rng().gen_range(0..ms / 4)).await;
+        let count = most / 2_usize.pow(thread_rng().gen_range(0..5));
+        cluster.event(format!("{} kB of keys are added to {name}", count * KEY_BYTES / 1_000));
+        let admin = || Admin::new(cluster.client_addresses()).expect("three addresses with ports");
+        let (importer, group) = (admin(), name.clone());
+        let add = async move {
+            let keys = || (0..count).map(|n| format!("{n:0KEY_BYTES$}"));
+            while importer.add_keys(&group, keys(), None).await.is_err() {
+                pause(100).await;
+            }
+        };
+        let limit = std::time::Duration::from_millis(REQUEST_MS);
+        if madsim::time::timeout(limit, as_admin(&cluster, add)).await.is_err() {
+            let what = format!("{count} keys have not been added within {REQUEST_MS} ms");
+            return cluster.record_violation("live", what);
+        }
+        // The checkers read the whole state again and again, so it must not stay large.
+        let cleaner = admin();
+        let remove = async move { cleaner.replace_keys(&name, None::<String>, true).await.is_ok() };
+        as_admin(&cluster, remove).await;
+    }
+}
+
+/// Adds keys one by one. The sick node must soon list each of them in its routes, or refuse the read.
+async fn check_routes(cluster: Arc<Cluster>, node: u64, end: Ms) {
+    let name = names_in_first_shard(&cluster, "routed").next().expect("the names never end");
+    for round in (0..).take_while(|_| cluster.now() + REQUEST_MS < end) {
+        let (addresses, name) = (cluster.client_addresses(), name.clone());
+        let is_outdated = async move {
+            let key = format!("key-{round}.");
+            let admin = Admin::new(addresses).expect("three addresses with ports");
+            let is_added = admin.add_keys(&name, [&key], None).await.is_ok();
+            pause(REQUEST_MS).await;
+            let sick = Admin::new([http(node)]).expect("an address with a port");
+            let routes = sick.get(&format!("/v1/groups/{name}/routes")).await;
+            is_added && matches!(routes, Ok((200, body)) if !body.to_string().contains(&key))
+        };
+        if as_admin(&cluster, is_outdated).await == Some(true) {
+            let what = format!("the routes of node {node} are over {REQUEST_MS} ms old");
+            return cluster.record_violation("live", what);
+        }
+    }
+}
+
+/// Names of groups that share their shard with the first group.
+fn names_in_first_shard(
+    cluster: &Cluster,
+    prefix: &'static str,
+) -> impl Iterator<Item = String> + use<> {
+    let (shard, shards) = (shard_of_group(cluster, 0), cluster.plan.shards);
+    let names = (0..).map(move |n| format!("{prefix}-{n}"));
+    names.filter(move |name| shard_of(&name.as_str().into(), shards) == shard)
 }
 
 /// Replaces one owner in a group after another until `end`, and waits for its partitions to move.

@@ -170,12 +170,16 @@ fn a_static_member_leaves_and_is_then_killed() {
         faults_end: 12_000,
         ..Plan::default()
     };
-    let run = cluster::run_plan(0, plan, 0);
-    check(&run);
-    let mut log = run.log.iter();
-    for event in ["w1 left: Ok", "w1 is killed", "w2 joins"] {
-        assert!(log.any(|line| line.contains(event)), "`{event}` is missing: {:#?}", run.log);
-    }
+    // With some seeds, a half-open connection delays the leave until the member is killed.
+    let has_left_in_time = |seed| {
+        let run = cluster::run_plan(seed, plan.clone(), 0);
+        check(&run);
+        let mut log = run.log.iter();
+        let events = ["w1 left: Ok", "w1 is killed", "w2 joins"];
+        events.iter().all(|event| log.any(|line| line.contains(event)))
+    };
+    let count = (0..10).filter(|seed| has_left_in_time(*seed)).count();
+    assert!(count >= 3, "the member has left in only {count} runs");
 }
 
 #[test]

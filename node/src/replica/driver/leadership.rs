@@ -5,10 +5,7 @@ use crate::{
     locks::lock,
     replica::{latency::between, state_machine::SharedShard},
 };
-use baton_coordinator::{
-    shard::Now,
-    types::ids::{Millis, Term},
-};
+use baton_coordinator::{shard::Now, types::ids::Term};
 use baton_raft::{GroupHandle, GroupStatus};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -16,8 +13,6 @@ use std::{
 };
 
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(2_000);
-/// While a shard is stopped here, the node tries to hand over its leadership at this interval.
-const DISABLE_ELECTIONS_INTERVAL_MS: Millis = 500;
 
 impl ShardDriver {
     /// Steps down if the leadership or its term has ended. Starts the catch-up of a new term.
@@ -32,7 +27,6 @@ impl ShardDriver {
         {
             self.step_down(now);
         }
-        self.update_elections(now.mono_ms);
         if !may_lead {
             self.catch_up = None;
             return;
@@ -54,23 +48,6 @@ impl ShardDriver {
             status,
             self.last_led,
         )));
-    }
-
-    /// Prevents this node from leading a shard that is stopped here, because it could not serve it
-    /// (`safety.md` 27).
-    fn update_elections(&mut self, now: Millis) {
-        if self.shared.stopped().is_none() {
-            if self.elections_disabled.take().is_some() {
-                self.group.enable_elections();
-            }
-            return;
-        }
-        if self.elections_disabled.is_some_and(|at| now < at + DISABLE_ELECTIONS_INTERVAL_MS) {
-            return;
-        }
-        self.elections_disabled = Some(now);
-        let group = self.group.clone();
-        tokio::spawn(async move { group.disable_elections().await });
     }
 
     fn step_down(&mut self, now: Now) {

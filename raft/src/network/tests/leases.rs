@@ -70,7 +70,7 @@ async fn leader_serves_only_in_a_new_term_after_its_transfer_has_expired() {
         assert!(!group.propose(vec![7]).await.unwrap_err().outcome_unknown);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    group.enable_elections();
+    group.allow_elections(true);
     assert!(lease().await > term);
     node.shutdown().await;
 }

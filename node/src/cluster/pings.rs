@@ -1,0 +1,80 @@
+//! The exchange of status between nodes.
+
+use crate::{
+    locks::lock,
+    messages::{
+        peer::{PeerRequest, PeerResponse},
+        status::NodeStatus,
+    },
+    requests::forward::{self, PeerCallError},
+    state::inner::Inner,
+};
+use baton_raft::NodeId;
+use std::{sync::Arc, time::Duration};
+
+const STATUS_INTERVAL: Duration = Duration::from_millis(1_000);
+/// Shortest interval, while requests wait for the leader of a shard that this node does not host.
+const MIN_STATUS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Exchanges the status with every peer, until the node stops. All at the same time, so that silent
+/// peers do not make the others look dead.
+pub async fn exchange_status(inner: Arc<Inner>) {
+    loop {
+        let exchange = |node| tokio::spawn(exchange_status_with(inner.clone(), node));
+        let running: Vec<_> = inner.other_nodes().chain(strangers(&inner)).map(exchange).collect();
+        let regular = async {
+            for exchange in running {
+                // An error means that the node stops.
+                let _ = exchange.await;
+            }
+            baton_raft::tick::sleep(STATUS_INTERVAL).await;
+        };
+        let earliest = tokio::time::Instant::now() + MIN_STATUS_INTERVAL;
+        let early = async {
+            inner.status_wanted.notified().await;
+            tokio::time::sleep_until(earliest).await;
+        };
+        tokio::select! { biased;
+            () = regular => {}
+            () = early => {}
+        }
+    }
+}
+
+/// The nodes in the settings that have never belonged to this cluster. If they refuse this node, it
+/// has another cluster's data directory.
+fn strangers(inner: &Inner) -> Vec<NodeId> {
+    let (image, members) = (inner.meta.image(), inner.nodes());
+    let is_known =
+        |node: &NodeId| members.contains_key(node) || image.directories.contains_key(node);
+    inner.config.peers.keys().copied().filter(|n| *n != inner.config.node && !is_known(n)).collect()
+}
+
+async fn exchange_status_with(inner: Arc<Inner>, node: NodeId) {
+    let status = inner.own_status();
+    if ping(&inner, node, status, STATUS_INTERVAL).await.is_none() {
+        inner.note_silence(node);
+    }
+}
+
+/// Sends the status of this node to a peer, and returns that of the peer if it answers in time.
+pub async fn ping(
+    inner: &Inner,
+    node: NodeId,
+    own: NodeStatus,
+    timeout: Duration,
+) -> Option<NodeStatus> {
+    let sent = inner.now();
+    let response = forward::call(inner, node, &PeerRequest::Ping(own), timeout).await;
+    if let Err(PeerCallError::NotExecuted(_)) = response
+        && let Some(peer) = lock(&inner.peers).get_mut(&node)
+        && !peer.is_unreachable
+    {
+        peer.is_unreachable = true;
+        inner.peer_lost.notify_one();
+    }
+    let Ok(PeerResponse::Pong(status)) = response else { return None };
+    inner.compare_clock(node, status.details.wall_us, sent);
+    inner.receive_status(node, status.clone());
+    Some(status)
+}

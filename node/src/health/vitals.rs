@@ -1,0 +1,151 @@
+//! Measures this node's work, and gathers the facts that the leadership policy reads.
+//!
+//! Nothing here takes a shard's lock, because the stall watchdog needs these facts too.
+
+use crate::{
+    leadership::{GroupFacts, NodeFacts, View},
+    locks::lock,
+    messages::status::Vitals,
+    placement::VOTERS,
+    raft_group::{META, RaftGroup},
+    replica::checksums::Standing,
+    state::{
+        inner::{Inner, PeerStatus},
+        work::Sample,
+    },
+};
+use baton_coordinator::types::ids::Millis;
+use baton_raft::NodeId;
+use futures_util::future::join_all;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+/// A node that has failed to commit must deliver this much in this time before it leads again.
+const PROBE_BYTES: usize = 1 << 20;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+impl Inner {
+    pub fn measure_work(&self) {
+        let samples = self.raft_groups().filter_map(|no| Some((no, self.sample(no)?))).collect();
+        let (is_disk_full, now) = (self.is_disk_full(), self.now());
+        let mut work = lock(&self.work);
+        work.record(&samples, now);
+        work.record_disk(is_disk_full, now);
+    }
+
+    fn sample(&self, no: RaftGroup) -> Option<Sample> {
+        let group = self.group(no).filter(|_| self.hosts(no) && self.quorum_answers(no))?;
+        if group.no_quorum_has_space() {
+            return None;
+        }
+        let status = group.status();
+        if status.is_leader {
+            let time_to_deliver_ms = group.time_to_deliver().map(|time| time.as_millis() as Millis);
+            let (committed, last) = (status.committed, status.last_log);
+            return Some(Sample::Leader { committed, last, time_to_deliver_ms });
+        }
+        // Nodes do not report their position in the meta group.
+        let leader = lock(&self.peers).get(&status.leader?)?.status.hosted_shards.get(&no).cloned();
+        let applied_by_leader = leader.map_or(0, |report| report.applied);
+        Some(Sample::Follower { applied: status.last_applied, applied_by_leader })
+    }
+
+    pub fn own_vitals(&self) -> Option<Vitals> {
+        let (raft, now) = (self.raft.get()?, self.now());
+        let has_meta_leader = self.quorum_answers(META);
+        let meta_age = self.group(META).and_then(|meta| meta.quorum_age());
+        let uptime_ms = now.saturating_sub(self.started);
+        let meta_silence_ms = meta_age.map_or(uptime_ms, |age| age.as_millis() as Millis);
+        let stopped_shards = self.shards.iter().filter(|shard| shard.stopped().is_some());
+        let stopped = stopped_shards.map(|shard| RaftGroup::of(shard.id));
+        let stopped = stopped.chain(self.meta.stopped().map(|_| META)).collect();
+        let (disk, links) = (raft.disk_condition(), raft.link_conditions());
+        let work = lock(&self.work);
+        Some(Vitals {
+            disk,
+            links,
+            has_meta_leader,
+            meta_silence_ms: (!has_meta_leader).then_some(meta_silence_ms),
+            overdue: work.overdue.clone(),
+            behind: work.behind.clone(),
+            stopped,
+            failed_write: work.failed_write(now),
+        })
+    }
+
+    pub fn leadership_view(&self) -> View {
+        let (members, now) = (self.nodes(), self.now());
+        let mut nodes: BTreeMap<NodeId, NodeFacts> = {
+            let peers = lock(&self.peers);
+            members.keys().map(|node| (*node, peer_facts(peers.get(node), now))).collect()
+        };
+        let own = NodeFacts {
+            is_down: false,
+            is_removed: !members.contains_key(&self.config.node),
+            is_draining: self.draining.load(Ordering::Acquire),
+            is_stalled: self.is_stalled(),
+            is_disk_full: { lock(&self.work).has_disk_stayed_full(now) },
+            outvoted: self.raft_groups().filter(|no| self.is_out_of_use(*no)).collect(),
+            vitals: self.own_vitals(),
+        };
+        nodes.insert(self.config.node, own);
+        View { nodes, groups: self.raft_groups().map(|no| (no, self.group_facts(no))).collect() }
+    }
+
+    fn group_facts(&self, no: RaftGroup) -> GroupFacts {
+        let this = self.config.node;
+        // An outvoted node has no report of its own, but must know what it leads.
+        let (leader, voters, ready) = match self.group(no).filter(|g| g.status().is_leader) {
+            Some(group) => (Some(this), group.voters(), group.ready_voters()),
+            None => {
+                let report = self.report(no);
+                (self.leader(no).filter(|leader| *leader != this), report.voters, report.ready)
+            }
+        };
+        GroupFacts { leader, are_voters_ready: ready.as_ref() == Some(&voters), voters }
+    }
+}
+
+fn peer_facts(peer: Option<&PeerStatus>, now: Millis) -> NodeFacts {
+    let Some(peer) = peer.filter(|peer| peer.is_alive(now)) else {
+        return NodeFacts { is_down: true, ..NodeFacts::default() };
+    };
+    let details = &peer.status.details;
+    let outvoted = details.checksums.iter().filter(|(_, c)| c.standing == Standing::Outvoted);
+    NodeFacts {
+        is_down: peer.is_unreachable,
+        is_removed: false,
+        is_draining: peer.status.draining,
+        is_stalled: details.stall.is_some(),
+        is_disk_full: details.disk_full,
+        outvoted: outvoted.map(|(no, _)| *no).collect(),
+        vitals: details.vitals.as_deref().cloned(),
+    }
+}
+
+/// Clears a failed write once a large probe gets through. Time alone proves nothing, because a node
+/// that leads no group sends no entries. Runs until the node stops.
+pub async fn probe_after_failed_writes(inner: Arc<Inner>) {
+    for turn in 0.. {
+        baton_raft::tick::sleep(PROBE_INTERVAL).await;
+        let began = inner.now();
+        let failed = lock(&inner.work).failed_write(began);
+        let needs_probe = failed.is_some_and(|failed| failed.cleared_ms_ago.is_none());
+        let Some(raft) = inner.raft.get().filter(|_| needs_probe) else { continue };
+        // As for an entry: two followers share this node's link, and one of them must get it.
+        let mut peers: Vec<NodeId> = inner.other_nodes().collect();
+        let first = turn % peers.len().max(1);
+        peers.rotate_left(first);
+        peers.truncate(VOTERS - 1);
+        let probe = |to| tokio::time::timeout(PROBE_TIMEOUT, raft.probe_bandwidth(to, PROBE_BYTES));
+        let results = join_all(peers.into_iter().map(probe)).await;
+        if results.is_empty() || results.iter().any(|result| matches!(result, Ok(true))) {
+            tracing::info!("large entries are getting through again");
+            lock(&inner.work).clear_failed_write(began, inner.now());
+        }
+    }
+}

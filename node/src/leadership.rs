@@ -1,0 +1,130 @@
+//! Decides who should lead each Raft group. These functions are pure, and read only a [`View`].
+//!
+//! Every node gets a [`Fitness`] for each group, with a [`Reason`]. A leadership moves in two cases:
+//!
+//! 1. Its leader has a reason to give way, and another voter is strictly fitter. A fault that all
+//!    nodes share therefore moves nothing.
+//! 2. The leaderships are uneven, the voters are steady, and the successor is no less fit.
+//!
+//! Safety does not depend on this module. Raft executes every transfer, and has its own vetoes.
+//! `cluster/leaders.rs` carries the decisions out.
+
+mod rating;
+mod reason;
+#[cfg(all(test, not(madsim)))]
+mod tests;
+mod view;
+
+pub use reason::{Fitness, Reason};
+pub use view::{GroupFacts, NodeFacts, View};
+
+use crate::{
+    placement::{Leaders, Nodes, next_transfer},
+    raft_group::{META, RaftGroup},
+};
+use baton_coordinator::types::ids::Millis;
+use baton_raft::NodeId;
+use std::{cmp::Reverse, collections::BTreeMap};
+
+/// A leadership that should move.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Handover {
+    pub group: RaftGroup,
+    pub reason: Reason,
+    /// The best one first. Raft may veto any of them.
+    pub successors: Vec<NodeId>,
+}
+
+impl View {
+    /// Whether a node should start elections in a group.
+    ///
+    /// A node that cannot append entries would often win, because it has the longest log. It stands
+    /// back only while the others can do without it.
+    pub fn may_campaign(&self, node: NodeId, group: RaftGroup) -> bool {
+        let forbids = |reason: &Reason| match reason {
+            Reason::DiskFull => true,
+            reason if reason.is_about_writes() => self.unseats(reason, node, group),
+            reason => reason.fitness() == Fitness::Barred,
+        };
+        !self.reasons(node, group).iter().any(forbids)
+    }
+
+    /// The leaderships that `leader` should give up. Each goes to the fittest voter, and among equals
+    /// to the one that leads the fewest groups.
+    pub fn handovers(&self, leader: NodeId) -> Vec<Handover> {
+        let mut led: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for node in self.groups.values().filter_map(|facts| facts.leader) {
+            *led.entry(node).or_default() += 1;
+        }
+        let mut handovers = Vec::new();
+        for (&group, facts) in self.groups.iter().filter(|(_, g)| g.leader == Some(leader)) {
+            let mut reasons = self.reasons(leader, group).into_iter();
+            let Some(reason) = reasons.find(|reason| self.unseats(reason, leader, group)) else {
+                continue;
+            };
+            let is_fitter = |node: &NodeId| {
+                self.nodes.contains_key(node)
+                    && self.fitness(*node, group) > reason.fitness()
+                    && self.may_campaign(*node, group)
+            };
+            let mut successors: Vec<_> = facts.voters.iter().copied().filter(is_fitter).collect();
+            successors.sort_by_key(|node| (Reverse(self.fitness(*node, group)), led.get(node)));
+            if let Some(first) = successors.first() {
+                *led.entry(*first).or_default() += 1;
+                handovers.push(Handover { group, reason, successors });
+            }
+        }
+        handovers
+    }
+
+    /// The next shard that `leader` should pass on to even out the leaderships, and to whom. It
+    /// chooses among its shards that `may_move`.
+    pub fn next_balancing_move(
+        &self,
+        leader: NodeId,
+        may_move: impl Fn(RaftGroup) -> bool,
+    ) -> Option<(RaftGroup, NodeId)> {
+        let mut leaders = Leaders::new();
+        for (&group, facts) in self.groups.iter().filter(|(group, _)| **group != META) {
+            let Some(current) = facts.leader else { continue };
+            let least = self.fitness(current, group).max(Fitness::Poor);
+            let mut targets = facts.voters.clone();
+            targets.retain(|n| self.fitness(*n, group) >= least && self.may_campaign(*n, group));
+            if current == leader && !may_move(group) {
+                targets.clear();
+            }
+            leaders.insert(group, (current, targets));
+        }
+        let available: Nodes = self.available().collect();
+        available.contains(&leader).then(|| next_transfer(&leaders, &available, leader))?
+    }
+
+    /// Whether all voters of a group are up to date, and have been steady for `ms`. A transfer that
+    /// involves a sick node can leave the group without a leader.
+    pub fn is_steady(&self, group: RaftGroup, ms: Millis) -> bool {
+        let Some(GroupFacts { voters, are_voters_ready, .. }) = self.groups.get(&group) else {
+            return false;
+        };
+        *are_voters_ready
+            && voters.iter().filter_map(|node| self.vitals(*node)).all(|vitals| {
+                let links = voters.iter().filter_map(|node| vitals.links.get(node));
+                vitals.has_meta_leader
+                    && links.chain([&vitals.disk]).all(|part| part.steady_ms >= ms)
+                    && vitals.failed_write.is_none_or(|failed| failed.cleared_ms_ago >= Some(ms))
+            })
+    }
+
+    /// Whether nothing speaks against any voter of any group.
+    pub fn are_all_fit(&self) -> bool {
+        let is_fit = |group| self.voters(group).all(|n| self.fitness(n, group) == Fitness::Fit);
+        self.groups.keys().copied().all(is_fit)
+    }
+
+    /// The nodes that count when leaderships are shared out.
+    pub fn available(&self) -> impl Iterator<Item = NodeId> {
+        let is_available = |facts: &NodeFacts| {
+            !(facts.is_down || facts.is_removed || facts.is_stalled || facts.is_draining)
+        };
+        self.nodes.iter().filter(move |(_, facts)| is_available(facts)).map(|(node, _)| *node)
+    }
+}
