@@ -19,7 +19,6 @@ use openraft::{BasicNode, OptionalSend};
 use tokio::time::Instant;
 
 use crate::api::{GroupNo, NodeId, PeerError};
-use crate::deliveries;
 use crate::election::LeaderContact;
 use crate::peer::{Delivery, Peers};
 use crate::snapshot::SnapshotData;
@@ -142,7 +141,7 @@ impl From<Failure> for RPCError<TypeConfig> {
 /// arrived.
 pub async fn send_probe(peers: Peers, to: NodeId, length: usize) -> bool {
     let client = PeerClient::new(peers, 0, to, Arc::default());
-    client.send_parts(PROBE_PART, 0, Content::Message(&vec![0; length]), |_| {}).await.is_ok()
+    client.send_parts(PROBE_PART, 0, Content::Message(&vec![0; length]), |_, _| {}).await.is_ok()
 }
 
 impl PeerClient {
@@ -210,9 +209,8 @@ impl PeerClient {
         if self.refused_parts.is_none_or(|at| at.elapsed() >= PARTS_RETRY) {
             let transfer = parts::new_transfer();
             let content = Content::Message(&body);
-            let mut delivery = deliveries::Delivery::begin(body.len() as u64, Instant::now());
-            let on_part = |delivered| {
-                if let Some(remaining) = delivery.advance(delivered, Instant::now()) {
+            let on_part = |_, remaining| {
+                if let Some(remaining) = remaining {
                     self.leader_contact.deliveries.record(self.to, remaining, Instant::now());
                 }
             };
@@ -316,6 +314,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(Duration::from_millis(100))))
     }
+}
+
+/// Whether a message is a part of a larger one.
+pub fn is_part(kind: u8) -> bool {
+    matches!(kind, MESSAGE_PART | SNAPSHOT_PART)
 }
 
 /// Whether a message asks for a vote or for an election.

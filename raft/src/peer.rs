@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use baton_security::BoxStream;
 use bytes::BytesMut;
+use futures_util::future::OptionFuture;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -43,8 +44,8 @@ use revocable::Revocable;
 const HANDSHAKE: Duration = Duration::from_millis(2000);
 /// Silence after which a ping is sent, if replies are pending.
 const PING_AFTER: Duration = Duration::from_millis(300);
-/// How many parts of log entries may be on their way to one peer, and how many parts of snapshots.
-const PARTS_IN_FLIGHT: usize = 2;
+/// How many transfers of log entries may start a window to one peer at once, and how many snapshots.
+const TRANSFERS_PER_LANE: usize = 2;
 const PING: u8 = 255;
 /// The first frame of a connection: the sender's [`addresses::Announcement`].
 const ANNOUNCE: u8 = 254;
@@ -168,7 +169,7 @@ impl Peers {
     pub fn lane(&self, to: NodeId, is_for_snapshots: bool) -> Arc<Semaphore> {
         let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
         let lane = lanes.entry((to, is_for_snapshots));
-        lane.or_insert_with(|| Arc::new(Semaphore::new(PARTS_IN_FLIGHT))).clone()
+        lane.or_insert_with(|| Arc::new(Semaphore::new(TRANSFERS_PER_LANE))).clone()
     }
 
     /// All other nodes with a known address.
@@ -378,6 +379,32 @@ fn receive_announcement(
     Ok(start)
 }
 
+/// Requests are handled concurrently, but the parts of a transfer must keep their order.
+#[derive(Default)]
+struct PartOrder(BTreeMap<(GroupNo, u8), oneshot::Receiver<()>>);
+
+impl PartOrder {
+    /// If the frame is a part, makes its work wait for the previous one.
+    fn enqueue<W: Future>(
+        &mut self,
+        frame: &Frame,
+        work: W,
+    ) -> impl Future<Output = W::Output> + use<W> {
+        let (handled, previous) = crate::network::is_part(frame.kind)
+            .then(|| {
+                let (handled, is_handled) = oneshot::channel();
+                (handled, self.0.insert((frame.group, frame.kind), is_handled))
+            })
+            .unzip();
+        async move {
+            OptionFuture::from(previous.flatten()).await;
+            let reply = work.await;
+            drop(handled);
+            reply
+        }
+    }
+}
+
 async fn answer(
     stream: TcpStream,
     own: &LocalIdentity,
@@ -408,6 +435,7 @@ async fn answer(
     let (replies, ready) = mpsc::channel(1024);
     tokio::spawn(write_replies(write, ready));
     let (mut input, mut start) = (BytesMut::with_capacity(8192), 0);
+    let mut part_order = PartOrder::default();
     while read.read_buf(&mut input).await? > 0 {
         if own.addresses.is_superseded(from, start) {
             return Err(io::Error::other("a newer process of the node has connected"));
@@ -435,8 +463,8 @@ async fn answer(
                     again.await
                 });
             }
-            let (work, replies) =
-                (handler(from, frame.group, frame.kind, frame.body.to_vec()), replies.clone());
+            let work = handler(from, frame.group, frame.kind, frame.body.to_vec());
+            let (work, replies) = (part_order.enqueue(&frame, work), replies.clone());
             tokio::spawn(async move {
                 // A closed channel means that the connection has ended. The peer treats the outcome
                 // as unknown.

@@ -151,7 +151,7 @@ impl PeerClient {
         stored: &StoredSnapshot,
         progress: &mut Progress,
     ) -> Result<SnapshotResponse<TypeConfig>, Failure> {
-        let on_part = |copied| progress.advance(copied, stored);
+        let on_part = |copied, _| progress.advance(copied, stored);
         self.send_parts(SNAPSHOT_PART, stored.id(), Content::Snapshot(stored), on_part).await?;
         let end = encode(&(vote, stored.id())).map_err(Failure::local)?;
         let installed = self.call(SNAPSHOT_END, end, true, INSTALL_TIMEOUT);

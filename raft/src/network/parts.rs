@@ -1,18 +1,22 @@
-//! Sends messages that would occupy a slow link for long: in parts, one after another.
+//! Sends messages that would occupy a slow link for long: in parts.
 //!
 //! The other messages of this node share the link, and a leader that hears no reply to its
-//! heartbeats in time loses its lease. The size of a part therefore follows the speed of the link,
-//! so that a part takes less time than a heartbeat may take. Parts have a connection of their own,
-//! and only a few are on their way to one peer at a time, however many groups send.
+//! heartbeats in time loses its lease. A transfer therefore limits its bytes in flight to a window,
+//! which grows until parts wait for 50 ms in a queue. Parts have a connection of their own.
+//!
+//! The window holds several parts, so that replies keep the link busy. A single large part would
+//! not do: TCP spreads it over a round trip, which looks like a queue.
 //!
 //! The receiver tells how much it has. A transfer continues there after a lost connection.
 
 use std::io;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesOrdered, StreamExt};
 use openraft::AsyncRuntime;
 use rand_core::Rng;
 use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::{Failure, PeerClient, SNAPSHOT_PART};
@@ -22,13 +26,14 @@ use crate::types::encode;
 
 /// Larger messages are sent in parts.
 pub const MAX_WHOLE: usize = 32 << 10;
-const MIN_PART: usize = 16 << 10;
-const MAX_PART: usize = 1 << 20;
-/// How long a part should occupy the link. A heartbeat has to be answered within 100 ms.
-const ON_LINK: Duration = Duration::from_millis(50);
-/// A part counts as having taken at least this long, so the next one is at most 1.75 times as large.
-/// TCP's slow start doubles its window per round trip, and a part beyond it would look slow.
-const ON_LINK_MIN: Duration = Duration::from_micros(28_500);
+const MIN_WINDOW: usize = 16 << 10;
+const MAX_WINDOW: usize = 2 << 20;
+const MIN_PART: usize = 8 << 10;
+const PARTS_PER_WINDOW: usize = 4;
+/// How long a part should wait on its way. A heartbeat has to be answered within 100 ms.
+const QUEUE: Duration = Duration::from_millis(50);
+/// A part counts as having waited at least this long, so the window at most doubles per round trip.
+const QUEUE_MIN: Duration = Duration::from_millis(25);
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Precedes the bytes of a part.
@@ -50,27 +55,40 @@ pub struct Received {
     pub stored_us: u64,
 }
 
-/// The size of the next part of one transfer.
+/// How much one transfer may send.
 struct Pace {
-    size: usize,
-    /// The fastest reply of this transfer. The rest of a longer time is for the bytes.
+    /// The limit for the bytes in flight.
+    window: usize,
+    parts_per_window: usize,
+    /// The fastest reply of this transfer. The rest of a longer time is spent in a queue.
     round_trip: Duration,
     /// The best rate of the last parts in bytes per second. Single parts may be late because a
-    /// processor or a disk is busy. Smaller parts would not help then.
+    /// processor or a disk is busy. A smaller window would not help then.
     rate: f64,
 }
 
 impl Pace {
     fn new(round_trip: Duration) -> Pace {
-        Pace { size: MAX_WHOLE, round_trip, rate: 0.0 }
+        Pace { window: MAX_WHOLE, parts_per_window: PARTS_PER_WINDOW, round_trip, rate: 0.0 }
     }
 
-    /// Adapts the size after a part of `sent` bytes.
-    fn record(&mut self, sent: usize, took: Duration) {
+    /// The size of the next part. None if the window has no room for it.
+    fn next_size(&self, in_flight: usize) -> Option<usize> {
+        let size = (self.window / self.parts_per_window).max(MIN_PART);
+        (in_flight + size <= self.window).then_some(size)
+    }
+
+    /// An optimistic estimate, because the window of a distant link grows for several seconds.
+    fn time_for(&self, bytes: u64) -> Option<Duration> {
+        Duration::try_from_secs_f64(bytes as f64 / self.rate).ok()
+    }
+
+    /// Adapts the window to a reply. `in_flight`: the bytes of that part and of those ahead of it.
+    fn record(&mut self, in_flight: usize, took: Duration) {
         self.round_trip = self.round_trip.min(took);
-        let on_link = (took - self.round_trip).max(ON_LINK_MIN);
-        self.rate = (self.rate * 0.9).max(sent as f64 / on_link.as_secs_f64());
-        self.size = ((self.rate * ON_LINK.as_secs_f64()) as usize).clamp(MIN_PART, MAX_PART);
+        let queued = (took - self.round_trip).max(QUEUE_MIN);
+        self.rate = (self.rate * 0.95).max(in_flight as f64 / queued.as_secs_f64());
+        self.window = ((self.rate * QUEUE.as_secs_f64()) as usize).clamp(MIN_WINDOW, MAX_WINDOW);
     }
 }
 
@@ -108,32 +126,55 @@ pub fn new_transfer() -> u128 {
 }
 
 impl PeerClient {
-    /// Sends everything that the peer does not have yet, and calls `on_part` after each part.
+    /// Sends everything that the peer does not have yet. After each part, `on_part` learns how much
+    /// it has, and how long the rest may take.
     pub(super) async fn send_parts(
         &self,
         kind: u8,
         transfer: u128,
         content: Content<'_>,
-        mut on_part: impl FnMut(u64),
+        mut on_part: impl FnMut(u64, Option<Duration>),
     ) -> Result<(), Failure> {
         // The first part is empty. It finds out how fast the peer replies, and what it has.
         let mut part = Part { transfer, length: content.length(), offset: 0 };
-        let (until, mut round_trip) = self.send_part(kind, part, &[]).await?;
-        if round_trip > ON_LINK_MIN {
-            // That time may include the opening of the connection.
-            round_trip = round_trip.min(self.send_part(kind, part, &[]).await?.1);
-        }
-        let mut pace = Pace::new(round_trip);
+        let (until, round_trip) = self.send_part(kind, part, &[]).await?;
+        let (mut pace, mut replies) = (Pace::new(round_trip), FuturesOrdered::new());
+        let mut confirmed = until;
         part.offset = until;
-        on_part(until);
-        while part.offset < part.length {
-            let bytes = content.read(part.offset, pace.size).await.map_err(Failure::local)?;
-            let (until, took) = self.send_part(kind, part, &bytes).await?;
-            pace.record(bytes.len(), took);
-            part.offset = until;
-            on_part(until);
+        on_part(confirmed, None);
+        while confirmed < part.length {
+            while part.offset < part.length
+                && let Some(size) = pace.next_size((part.offset - confirmed) as usize)
+            {
+                let bytes = content.read(part.offset, size).await.map_err(Failure::local)?;
+                // The parts that follow are covered by the window.
+                let turn = if replies.is_empty() { self.take_turn(kind).await } else { None };
+                let (sent, end) = (part, part.offset + bytes.len() as u64);
+                let in_flight = (end - confirmed) as usize;
+                part.offset = end;
+                replies.push_back(async move {
+                    let reply = self.send_part(kind, sent, &bytes).await;
+                    drop(turn);
+                    (reply, end, in_flight)
+                });
+            }
+            let Some((reply, end, in_flight)) = replies.next().await else { break };
+            let (until, took) = reply?;
+            pace.record(in_flight, took);
+            if until != end {
+                // Versions before 0.8 store parts of a snapshot in any order, and skip early ones.
+                (replies, part.offset, pace.parts_per_window) = (FuturesOrdered::new(), until, 1);
+            }
+            confirmed = until;
+            on_part(confirmed, pace.time_for(part.length.saturating_sub(confirmed)));
         }
         Ok(())
+    }
+
+    /// Waits until few other transfers to this peer are starting a window. Their smallest windows
+    /// would otherwise add up to a long queue.
+    async fn take_turn(&self, kind: u8) -> Option<OwnedSemaphorePermit> {
+        self.peers.lane(self.to, kind == SNAPSHOT_PART).acquire_owned().await.ok()
     }
 
     /// Sends one part. Returns how much the peer has, and how long the part and its reply travelled.
@@ -145,9 +186,6 @@ impl PeerClient {
     ) -> Result<(u64, Duration), Failure> {
         let mut body = encode(&part).map_err(Failure::local)?;
         body.extend_from_slice(bytes);
-        let lane = self.peers.lane(self.to, kind == SNAPSHOT_PART);
-        // The semaphore is never closed.
-        let _turn = lane.acquire().await;
         let began = Instant::now();
         let received: Received = self.call(kind, body, true, PART_TIMEOUT).await?;
         let stored = Duration::from_micros(received.stored_us);
@@ -158,37 +196,67 @@ impl PeerClient {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::VecDeque;
 
-    /// The mean size of a part on a link with the given rate and delay. With `noise`, each reply is
-    /// late by up to this time.
-    fn mean_size(bytes_per_ms: usize, delay_ms: u64, noise: u64) -> usize {
-        let (mut pace, mut random) = (Pace::new(Duration::from_millis(delay_ms)), 7u64);
-        let mut sizes = Vec::new();
-        for _ in 0..200 {
-            sizes.push(pace.size);
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let late = (random >> 33) % (noise + 1);
-            let on_link = (pace.size / bytes_per_ms) as u64;
-            pace.record(pace.size, Duration::from_millis(delay_ms + on_link + late));
+    struct Outcome {
+        ms: f64,
+        /// The mean time for which a part has waited for the link.
+        queue_ms: f64,
+    }
+
+    /// Sends `length` bytes over a link with the given rate and round trip. Each reply is late by up
+    /// to `noise_ms`.
+    fn transfer(length: usize, bytes_per_ms: f64, round_trip_ms: f64, noise_ms: u64) -> Outcome {
+        let duration = |ms: f64| Duration::from_secs_f64(ms / 1_000.0);
+        let (mut pace, mut random) = (Pace::new(duration(round_trip_ms)), 7u64);
+        let (mut now, mut link_free_at, mut sent, mut confirmed) = (0.0, 0.0, 0, 0);
+        let (mut replies, mut queues) = (VecDeque::new(), Vec::new());
+        while confirmed < length {
+            while let Some(size) = pace.next_size(sent - confirmed) {
+                sent += size;
+                link_free_at = f64::max(link_free_at, now) + size as f64 / bytes_per_ms;
+                queues.push(link_free_at - now);
+                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                let late = ((random >> 33) % (noise_ms + 1)) as f64;
+                replies.push_back((
+                    now,
+                    link_free_at + round_trip_ms + late,
+                    size,
+                    sent - confirmed,
+                ));
+            }
+            let (sent_at, replied_at, size, in_flight) = replies.pop_front().unwrap();
+            now = f64::max(now, replied_at);
+            pace.record(in_flight, duration(now - sent_at));
+            confirmed += size;
         }
-        sizes[20..].iter().sum::<usize>() / 180
+        Outcome { ms: now, queue_ms: queues.iter().sum::<f64>() / queues.len() as f64 }
     }
 
     #[test]
-    fn parts_are_short_on_slow_links_and_large_on_fast_ones() {
-        for delay in [1, 50, 150, 200] {
-            assert_eq!(mean_size(125_000, delay, 0), MAX_PART, "1 Gbit/s, {delay} ms");
-            let size = mean_size(2_500, delay, 0);
-            assert!((40..60).contains(&(size / 2_500)), "{size} bytes at 20 Mbit/s");
-            assert_eq!(mean_size(250, delay, 0), MIN_PART, "2 Mbit/s, {delay} ms");
+    fn a_distant_link_is_filled_within_a_few_round_trips() {
+        for round_trip_ms in [50.0, 150.0, 200.0] {
+            let Outcome { ms, .. } = transfer(4 << 20, 125_000.0, round_trip_ms, 0);
+            assert!(ms < 10.0 * round_trip_ms, "{ms} ms at 1 Gbit/s and {round_trip_ms} ms");
         }
     }
 
     #[test]
-    fn busy_machine_does_not_make_parts_small() {
-        let size = mean_size(125_000, 1, 100);
-        assert!(size > MAX_PART / 2, "{size} bytes at 1 Gbit/s");
-        let size = mean_size(2_500, 1, 100);
-        assert!((20..60).contains(&(size / 2_500)), "{size} bytes at 20 Mbit/s");
+    fn a_thin_link_is_used_and_its_queue_stays_short() {
+        for (bytes_per_ms, round_trip_ms) in
+            [500.0, 2_500.0].into_iter().flat_map(|rate| [1.0, 50.0, 150.0].map(|ms| (rate, ms)))
+        {
+            let Outcome { ms, queue_ms } = transfer(20 << 20, bytes_per_ms, round_trip_ms, 0);
+            let used = f64::from(20 << 20) / bytes_per_ms / ms;
+            let case =
+                format!("{bytes_per_ms} bytes/ms, {round_trip_ms} ms: {used}, {queue_ms} ms");
+            assert!(used > 0.5 && queue_ms < 100.0, "{case}");
+        }
+    }
+
+    #[test]
+    fn busy_machine_does_not_make_the_window_small() {
+        let Outcome { ms, .. } = transfer(100 << 20, 125_000.0, 1.0, 100);
+        assert!(ms < 20_000.0, "{ms} ms for 100 MiB");
     }
 }
