@@ -113,6 +113,9 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # Kubernetes 1.35 and later copy this label from the pod's machine.
+            - name: BATON_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - {name: BATON_DATA, value: /var/lib/baton}
             - {name: BATON_HTTP, value: "0.0.0.0:7600"}
             - {name: BATON_PEER, value: "0.0.0.0:7700"}

@@ -135,7 +135,7 @@ pub enum Event {
     Change(GroupId, HistoryRecord),
     Group(GroupItem),
     GroupDeleted(GroupId),
-    Cluster(ClusterView),
+    Cluster(Box<ClusterView>),
     /// Events were missed.
     Reset,
     /// Keeps the connection open.

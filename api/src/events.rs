@@ -91,7 +91,7 @@ fn visible_to(caller: &Caller, event: Event) -> Event {
     let group = match event {
         Event::Change(ref group, _) | Event::GroupDeleted(ref group) => group,
         Event::Group(ref item) => &item.group,
-        Event::Cluster(view) => return Event::Cluster(caller.filter_cluster(view)),
+        Event::Cluster(view) => return Event::Cluster(Box::new(caller.filter_cluster(*view))),
         Event::Reset | Event::Idle => return event,
     };
     if caller.visible_groups().contains(group.as_str()) { event } else { Event::Idle }

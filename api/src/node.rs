@@ -128,7 +128,7 @@ impl Backend for Node {
                 baton_node::Event::Recorded { group, record } => Event::Change(group, record),
                 baton_node::Event::Group(info) => Event::Group(item(*info)),
                 baton_node::Event::GroupDeleted(group) => Event::GroupDeleted(group),
-                baton_node::Event::Cluster(status) => Event::Cluster(cluster(*status)),
+                baton_node::Event::Cluster(status) => Event::Cluster(Box::new(cluster(*status))),
                 baton_node::Event::Reset => Event::Reset,
                 baton_node::Event::Idle => Event::Idle,
             };
@@ -203,6 +203,7 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
         node_id: n.id,
         http: n.http,
         peer: n.peer,
+        zone: n.zone,
         voter: n.voter,
         alive: n.alive,
         draining: n.draining,
@@ -217,6 +218,7 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
         uptime_ms: n.profile.uptime_ms.filter(|_| n.alive),
         disk: n.profile.disk.filter(|_| n.alive).map(usage),
         memory: n.profile.memory.filter(|_| n.alive).map(usage),
+        state_budget: n.state_budget.filter(|_| n.alive).map(usage),
     };
     let waiting = |(node_id, peer)| api::WaitingNode { node_id, peer };
     api::ClusterView {
@@ -232,6 +234,8 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
             .next_feature_level
             .map(|(level, begins_at_ms)| api::NextFeatureLevel { level: level.0, begins_at_ms }),
         spare_nodes: v.spare_nodes,
+        zone_can_fail: v.zone_tolerance.can_fail,
+        zone_advice: v.zone_tolerance.advice,
         state_budget: Some(usage(v.state_budget)),
         nodes: v.nodes.into_iter().map(node).collect(),
         meta: shard(v.meta),
@@ -258,6 +262,7 @@ fn shard(s: ShardStatus) -> api::ShardView {
         applied: s.applied,
         last_log: s.last_log,
         voters: s.voters,
+        state_bytes: s.state_bytes,
         serving: s.serving,
         stopped: s.stopped,
     }

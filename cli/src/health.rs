@@ -46,8 +46,7 @@ pub fn run(connection: &Connection, local: bool) -> Result<Exit, Failure> {
         return Ok(exit);
     }
     let ready = checked.iter().filter(|c| c.reason.is_none()).count();
-    // An address that no node has is an error of the caller, not a further node.
-    let nodes = checked.iter().filter(|c| c.node.is_some()).count().max(ready).max(1);
+    let nodes = count_nodes(&checked, view.as_ref()).max(ready).max(1);
     let word = if exit == Exit::Success { "healthy" } else { "NOT healthy" };
     print(&format!("{word}: {ready} of {} ready", count(nodes, "node")));
     if let Some(lost) = lost {
@@ -62,6 +61,13 @@ pub fn run(connection: &Connection, local: bool) -> Result<Exit, Failure> {
     };
     print(&table(&["NODE", "HTTP", "STATE"], &checked.into_iter().map(row).collect::<Vec<_>>()));
     Ok(exit)
+}
+
+/// An address that no node has is an error of the caller, not a further node. A voter counts even
+/// if its address is unknown, because it was dead before the responding node started.
+fn count_nodes(checked: &[Checked], view: Option<&ClusterView>) -> usize {
+    let voters = view.iter().flat_map(|v| &v.nodes).filter(|n| n.voter).map(|n| n.node_id);
+    checked.iter().filter_map(|c| c.node).chain(voters).collect::<BTreeSet<_>>().len()
 }
 
 /// The fields that come from the cluster's status are null if it does not list the node.
@@ -274,6 +280,14 @@ fn resolve(address: &str) -> Vec<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_voter_without_a_known_address_counts() {
+        let node = |node_id| NodeView { node_id, voter: node_id < 3, ..NodeView::default() };
+        let view = ClusterView { nodes: [1, 2, 3].map(node).into(), ..ClusterView::default() };
+        let checked = |node| Checked { node, address: "a:1".into(), reason: None };
+        assert_eq!(count_nodes(&[checked(Some(1)), checked(None)], Some(&view)), 2);
+    }
     use baton_api_types::NodeView;
 
     fn view(asked: u64, nodes: &[(u64, &str)]) -> ClusterView {

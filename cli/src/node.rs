@@ -1,5 +1,7 @@
 //! `baton node`: add, replace, remove and drain nodes of a cluster.
 
+mod removal;
+
 use crate::{
     api::{Api, Exit, Failure, parse},
     cluster,
@@ -40,8 +42,9 @@ pub enum Command {
     },
     /// Remove a node permanently and wait until the other nodes host its shards
     ///
-    /// Asks for confirmation if the cluster could not tolerate another failure afterwards, and
-    /// fails if no quorum would remain. For a node that is still joining, it cancels `add` or
+    /// Asks for confirmation if the cluster could not tolerate another failure afterwards, or if
+    /// the other nodes lack room for its shards. Fails if no quorum would remain, or if a shard
+    /// without a quorum needs the node. For a node that is still joining, it cancels `add` or
     /// `replace`.
     Remove {
         /// The node id
@@ -68,13 +71,13 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         Command::Remove { node, yes } => {
             let cluster: ClusterView = api.get("/v1/cluster")?;
             require_member(&cluster, node)?;
-            if let Some(warning) = removal_warning(&cluster, node)
-                && !warn(&warning, &format!("Remove node {node}?"), yes)?
-            {
+            let warnings = removal::warnings(&cluster, node).join(". Also, ");
+            if !warnings.is_empty() && !warn(&warnings, &format!("Remove node {node}?"), yes)? {
                 return declined(api);
             }
             let path = format!("/v1/nodes/{node}");
             wait(api, || parse(&api.call(Method::DELETE, &path, None::<&()>)?))?;
+            note(api, &address_reminder(&cluster, node, false));
             let text = format!("removed node {node}; stop its process and never start it again");
             done(api, &json!({"node_id": node, "removed": true}), &text)
         }
@@ -118,27 +121,16 @@ fn require_member(cluster: &ClusterView, node: u64) -> Result<(), Failure> {
     Err(Failure::with_exit(Exit::NotFound, message))
 }
 
-/// What the cluster loses with a node, if no other one could fail afterwards.
-fn removal_warning(cluster: &ClusterView, node: u64) -> Option<String> {
-    let rest: Vec<&NodeView> =
-        cluster.nodes.iter().filter(|n| n.node_id != node && n.voter).collect();
-    let dead = rest.iter().filter(|n| !n.alive).count();
-    // A joining node has no vote to lose, and the server refuses a removal that leaves no quorum.
-    if cluster.nodes.iter().any(|n| n.node_id == node && !n.voter) || 2 * dead >= rest.len() {
-        return None;
-    }
-    // The metadata has a copy on every node, a shard on three, in the worst case on those that are
-    // dead.
-    let spare = |copies: usize| (copies.saturating_sub(1) / 2).saturating_sub(dead);
-    if spare(rest.len()).min(spare(rest.len().min(3))) > 0 {
-        return None;
-    }
-    let left = count(rest.len(), "node");
-    let dead = if dead > 0 { format!(", {dead} of them dead") } else { String::new() };
-    Some(format!(
-        "without node {node} the cluster has {left}{dead}, and cannot tolerate another failure: \
-         requests would fail. `baton node replace {node} HOST:PORT` adds a new one at the same time"
-    ))
+/// Workers do not learn of other nodes, and stop once none of their addresses is left.
+fn address_reminder(cluster: &ClusterView, node: u64, is_replaced: bool) -> String {
+    let http = cluster.nodes.iter().find(|n| n.node_id == node).and_then(|n| n.http.as_ref());
+    let old = http.map_or(format!("node {node}"), |http| format!("node {node} ({http})"));
+    let change =
+        if is_replaced { format!("replace {old} in") } else { format!("remove {old} from") };
+    format!(
+        "Workers know only the addresses that you give them: {change} their BATON_SERVERS and your \
+         load balancers."
+    )
 }
 
 fn add(api: &Api, peer: &str, replaces: Option<u64>) -> Result<Exit, Failure> {
@@ -168,6 +160,9 @@ fn add(api: &Api, peer: &str, replaces: Option<u64>) -> Result<Exit, Failure> {
         id = follow_started_node(api, peer, id)?;
         parse(&api.call(Method::PUT, &format!("/v1/nodes/{id}"), Some(&request))?)
     })?;
+    if let Some(old) = replaces {
+        note(api, &address_reminder(&cluster, old, true));
+    }
     let text = match replaces {
         Some(old) => format!("node {id} has replaced node {old}; never start node {old} again"),
         None => format!("node {id} is part of the cluster"),
@@ -215,11 +210,23 @@ fn start_line(cluster: &ClusterView, id: u64, peer: &str, replaces: Option<u64>)
     let shards = cluster.shards.len();
     format!(
         "baton serve --node-id {id} --join --peers {} --shards {shards} --http {} \\\n    \
-         --data DIR --secret-file FILE{}",
+         --data DIR --secret-file FILE{}{}",
         shell_word(&peers.join(",")),
         shell_word(&http_address(cluster, peer, host, replaces)),
+        zone_option(cluster, replaces),
         new_node_options(cluster, id, host)
     )
+}
+
+/// In a cluster with zones, the new node needs one too. A replacement keeps the spread if it has
+/// its predecessor's.
+fn zone_option(cluster: &ClusterView, replaces: Option<u64>) -> String {
+    let replaced = cluster.nodes.iter().find(|n| Some(n.node_id) == replaces);
+    match replaced.and_then(|n| n.zone.as_ref()) {
+        Some(zone) => format!(" --zone {}", shell_word(zone)),
+        None if cluster.nodes.iter().any(|n| n.zone.is_some()) => " --zone ZONE".into(),
+        None => String::new(),
+    }
 }
 
 /// The first address from port 7600 on that no remaining node uses.
@@ -293,31 +300,6 @@ mod tests {
     }
 
     #[test]
-    fn removal_warns_if_no_other_node_could_fail_afterwards() {
-        let warning = |alive: &[bool], node| {
-            let node_of = |(id, alive): (u64, &bool)| NodeView {
-                node_id: id,
-                alive: *alive,
-                voter: true,
-                ..Default::default()
-            };
-            let nodes = (1..).zip(alive).map(node_of).collect();
-            removal_warning(&ClusterView { nodes, ..ClusterView::default() }, node)
-        };
-        let three = warning(&[true; 3], 3).expect("two nodes cannot lose one");
-        assert!(
-            three.contains("without node 3 the cluster has 2 nodes, and cannot tolerate"),
-            "{three}"
-        );
-        assert_eq!(warning(&[true; 4], 3), None);
-        assert!(
-            warning(&[true, false, true, true], 3).is_some_and(|w| w.contains("1 of them dead"))
-        );
-        assert_eq!(warning(&[true, false, true, true], 2), None, "the dead one is removed");
-        assert!(warning(&[true, true, false, true, true, true], 1).is_some());
-    }
-
-    #[test]
     fn a_new_node_can_have_the_address_of_the_lost_one() {
         let node = |id: u64, peer: &str| NodeView {
             node_id: id,
@@ -341,6 +323,18 @@ mod tests {
         let cluster = ClusterView { nodes: vec![node], ..ClusterView::default() };
         assert!(start_line(&cluster, 2, "n1:7701", None).contains("--http n1:7601"));
         assert!(start_line(&cluster, 2, "n1:7701", Some(1)).contains("--http n1:7600"));
+    }
+
+    #[test]
+    fn the_start_line_has_a_zone_if_the_cluster_has_zones() {
+        let line = |zone: Option<&str>, replaces| {
+            let node = NodeView { node_id: 1, zone: zone.map(String::from), ..NodeView::default() };
+            let cluster = ClusterView { nodes: vec![node], ..ClusterView::default() };
+            start_line(&cluster, 2, "n2:7700", replaces)
+        };
+        assert!(!line(None, None).contains("--zone"));
+        assert!(line(Some("a"), None).ends_with("--zone ZONE"));
+        assert!(line(Some("a; b"), Some(1)).ends_with("--zone 'a; b'"));
     }
 
     #[test]

@@ -44,6 +44,8 @@ export type ClusterView = {
   spare_nodes: number | null;
   state_budget?: Usage;
   waiting_nodes?: Array<WaitingNode>;
+  zone_advice?: string;
+  zone_can_fail: boolean | null;
 };
 
 export type CommitErrorCode = "STALE_TOKEN" | "STALE_COMMIT" | "UNKNOWN_TOPIC_OR_PARTITION" | "OFFSET_METADATA_TOO_LARGE" | "INVALID_OFFSET";
@@ -532,9 +534,11 @@ export type NodeView = {
   sickness?: string;
   sickness_code?: string;
   stall: string | null;
+  state_budget?: Usage;
   uptime_ms: number | null;
   version: string | null;
   voter: boolean;
+  zone?: string;
 };
 
 export type Notice = {
@@ -723,6 +727,7 @@ export type ShardView = {
   quorum: boolean;
   serving: boolean;
   shard: number;
+  state_bytes?: number;
   stopped: string | null;
   term: number;
   voters: Array<number>;

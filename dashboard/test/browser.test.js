@@ -267,6 +267,27 @@ test('a large group is reloaded less often, and the page says so', async () => {
   await page.close();
 });
 
+test('the page says whether a zone can fail', async () => {
+  const page = await openPage(browser, `${url}/#/topics`);
+  await page.route('**/v1/events*', (route) => route.abort());
+  const advice = 'Requests would fail without zone <b>.';
+  for (const [fields, answer] of [
+    [{ zone_can_fail: true }, 'Yes.'],
+    [{ zone_can_fail: false, zone_advice: advice }, 'No.'],
+    [{ zone_can_fail: null, zone_advice: advice }, 'Unknown.'],
+  ]) {
+    const view = { ...(await request(url, 'GET', '/v1/cluster')), ...fields };
+    view.nodes[0].zone = 'east';
+    await page.route('**/v1/cluster', (route) => route.fulfill({ json: view }));
+    await page.goto(`${url}/#/nodes`);
+    await page.reload();
+    await page.getByRole('heading', { name: `Can a zone fail? ${answer}` }).waitFor(WAIT);
+    await page.getByRole('cell', { name: 'east' }).waitFor(WAIT);
+    if (fields.zone_advice) await page.getByText(advice).waitFor(WAIT);
+  }
+  await page.close();
+});
+
 test('a node that stops is named, and the page continues with another', async () => {
   const page = await openPage(browser, `${url}/#/nodes`);
   await page.getByRole('heading', { name: 'Can another node fail? Yes.' }).waitFor(WAIT);

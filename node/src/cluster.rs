@@ -10,4 +10,5 @@ pub mod leaders;
 pub mod membership;
 pub mod moved_shards;
 pub mod pings;
+pub mod replicas;
 pub mod stall;

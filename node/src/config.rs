@@ -15,6 +15,8 @@ pub struct NodeConfig {
     pub http_advertise: String,
     /// The initial nodes, including this one: node id to peer address.
     pub peers: BTreeMap<u64, String>,
+    /// Nodes of one zone may fail together, so the replicas of a shard go to different zones.
+    pub zone: Option<String>,
     /// The node joins an existing cluster instead of forming a new one with `peers`, which are then
     /// nodes of that cluster and this one.
     pub join: bool,
@@ -35,7 +37,7 @@ pub struct NodeConfig {
     pub read_budget: usize,
     /// A node that has made no progress for this time is stalled.
     pub stall_ms: u64,
-    /// How long the voters of a shard must be steady before the balancer moves it.
+    /// How long nodes must be steady before a leadership or a replica moves to them for balance.
     pub steady_ms: u64,
     /// The topics follow those of a Kafka cluster, so users cannot change them here.
     pub topics_from_upstream: bool,
@@ -59,6 +61,7 @@ impl Default for NodeConfig {
             node: 0,
             http_advertise: String::new(),
             peers: BTreeMap::new(),
+            zone: None,
             join: false,
             restoring: false,
             place_shards: true,

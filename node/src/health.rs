@@ -2,8 +2,10 @@
 
 pub mod clocks;
 mod divergence;
+pub mod hosting;
 mod principals;
 pub mod quorum;
 pub mod status;
 pub mod upgrade;
 pub mod vitals;
+mod zones;

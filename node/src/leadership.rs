@@ -23,7 +23,7 @@ use crate::{
     raft_group::{META, RaftGroup},
 };
 use baton_coordinator::types::ids::Millis;
-use baton_raft::NodeId;
+use baton_raft::{Condition, NodeId};
 use std::{cmp::Reverse, collections::BTreeMap};
 
 /// A leadership that should move.
@@ -112,6 +112,22 @@ impl View {
                     && links.chain([&vitals.disk]).all(|part| part.steady_ms >= ms)
                     && vitals.failed_write.is_none_or(|failed| failed.cleared_ms_ago >= Some(ms))
             })
+    }
+
+    /// Whether a node has been steady for `ms`, or all its life if it is new. Its links must be
+    /// steady to most running nodes, because one sick peer does not make it unsteady.
+    pub fn is_node_steady(&self, node: NodeId, ms: Millis) -> bool {
+        let Some(vitals) = self.vitals(node).filter(|_| self.available().any(|n| n == node)) else {
+            return false;
+        };
+        let ms = if vitals.is_new { 0 } else { ms };
+        let is_steady = |part: &Condition| !part.is_poor && part.steady_ms >= ms;
+        let running = || self.nodes.iter().filter(|(_, facts)| !facts.is_down);
+        let reached = running().filter(|(peer, _)| self.link(node, **peer).all(is_steady));
+        vitals.has_meta_leader
+            && is_steady(&vitals.disk)
+            && vitals.failed_write.is_none_or(|failed| failed.cleared_ms_ago >= Some(ms))
+            && 2 * reached.count() > running().count()
     }
 
     /// Whether nothing speaks against any voter of any group.

@@ -57,7 +57,7 @@ pub use messages::{
     queries::{Event, FoundKeys, GroupInfo, GroupPage, GroupRead, KeySearch, RoutesQuery},
     status::{
         ClusterNode, ClusterProblem, ClusterStatus, NodeProfile, PrincipalsInUse, ShardStatus,
-        Sickness, Usage,
+        Sickness, Usage, ZoneTolerance,
     },
 };
 pub use panics::catch_panic;

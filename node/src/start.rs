@@ -3,7 +3,7 @@
 use crate::{
     cluster::{
         addresses, bootstrap, history_budget::trim_history, identity::PeerVerifier, leaders,
-        membership, moved_shards::remove_moved, pings, stall,
+        moved_shards::remove_moved, pings, replicas, stall,
     },
     config::{NodeConfig, storage_ident},
     errors::StartError,
@@ -95,6 +95,9 @@ fn run(
             node.shutdown().await;
             return Err(e);
         }
+        if empty {
+            lock(&inner.work).record_first_start(inner.now());
+        }
         inner.formed.store(true, Ordering::Release);
         inner.await_peer_clocks();
         inner.shards.iter().for_each(|shard| inner.start_driver(shard));
@@ -106,7 +109,7 @@ fn run(
         inner.spawn(vitals::probe_after_failed_writes(inner.clone()));
         inner.spawn(upgrade::raise_feature_level(inner.clone()));
         inner.spawn(addresses::follow(inner.clone()));
-        inner.spawn(membership::place_shards(inner.clone()));
+        inner.spawn(replicas::place_shards(inner.clone()));
         inner.spawn(remove_moved(inner.clone()));
         inner.spawn(trim_history(inner.clone()));
         inner.spawn(watch_pauses(inner.clone()));

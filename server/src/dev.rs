@@ -61,7 +61,7 @@ pub struct Options {
     #[arg(long)]
     secure: bool,
     /// Name shown in the dashboard and by `baton status`
-    #[arg(long, value_name = "NAME", value_parser = crate::profile::cluster_name)]
+    #[arg(long, value_name = "NAME", value_parser = crate::profile::short_name)]
     cluster_name: Option<String>,
     /// Also run some workers and show their partitions
     #[arg(long)]

@@ -12,8 +12,8 @@ use std::{
 const INTERVAL: Duration = Duration::from_secs(5);
 const NAME_MAX: usize = 64;
 
-/// Parses the value of `--cluster-name`.
-pub fn cluster_name(text: &str) -> Result<String, String> {
+/// Parses the value of `--cluster-name` or `--zone`.
+pub fn short_name(text: &str) -> Result<String, String> {
     let name = settings::tidy(text);
     let is_valid =
         (1..=NAME_MAX).contains(&name.chars().count()) && baton_cli::text::printable(&name) == name;
@@ -60,10 +60,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_name_is_short_printable_text() {
-        assert_eq!(cluster_name(" \"Zürich prod\" ").as_deref(), Ok("Zürich prod"));
+    fn a_name_is_short_printable_text() {
+        assert_eq!(short_name(" \"Zürich prod\" ").as_deref(), Ok("Zürich prod"));
         for wrong in ["", "a\u{1b}[2J", &"x".repeat(65)] {
-            assert!(cluster_name(wrong).is_err(), "{wrong:?}");
+            assert!(short_name(wrong).is_err(), "{wrong:?}");
         }
     }
 }

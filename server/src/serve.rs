@@ -67,8 +67,11 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
     /// Name shown in the dashboard and by `baton status`; the same on every node
-    #[arg(long, value_name = "NAME", value_parser = profile::cluster_name)]
+    #[arg(long, value_name = "NAME", value_parser = profile::short_name)]
     pub cluster_name: Option<String>,
+    /// This node's availability zone or rack; a shard's replicas go to different zones
+    #[arg(long, value_name = "NAME", value_parser = profile::short_name)]
+    pub zone: Option<String>,
     /// Number of shards of a new cluster; cannot be changed later
     #[arg(
         long,
@@ -204,6 +207,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
         node: id,
         http_advertise: advertise,
         peers: options.peers.clone(),
+        zone: options.zone.clone(),
         join: data.node.joined,
         restoring: backup.is_some(),
         shards: options.shards as u16,

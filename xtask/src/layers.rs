@@ -106,7 +106,12 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     (
         "node",
         &["health"],
-        &[&["clocks", "divergence", "principals", "quorum", "upgrade", "vitals"], &["status"]],
+        &[
+            &["clocks", "divergence", "principals", "quorum", "upgrade", "vitals"],
+            &["hosting"],
+            &["zones"],
+            &["status"],
+        ],
     ),
     ("node", &["cluster"], CLUSTER_LAYERS),
     (
@@ -225,9 +230,8 @@ const REPLICA_LAYERS: Layers = &[
 const CLUSTER_LAYERS: Layers = &[
     &["balance", "bootstrap", "history_budget", "identity", "moved_shards", "pings"],
     &["leaders"],
-    &["drain", "stall"],
-    &["membership"],
-    &["addresses"],
+    &["drain", "replicas", "stall"],
+    &["addresses", "membership"],
 ];
 
 const CLIENT_LAYERS: Layers = &[

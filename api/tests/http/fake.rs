@@ -259,7 +259,7 @@ impl Backend for Fake {
             let all = self.list_groups(page).now_or_never().unwrap().unwrap().groups;
             events.extend(all.into_iter().filter(|item| item.group == group).map(Event::Group));
             events.push(Event::Change(group.clone(), record.clone()));
-            events.extend([Event::GroupDeleted(group), Event::Cluster(self.cluster())]);
+            events.extend([Event::GroupDeleted(group), Event::Cluster(self.cluster().into())]);
         }
         let after = since.unwrap_or("start".into());
         let numbered = (1..).zip(events).map(move |(n, event)| (event, format!("{after}+{n}")));

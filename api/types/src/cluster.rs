@@ -34,6 +34,13 @@ pub struct ClusterView {
     /// How many more nodes can fail while every shard keeps a quorum; null if a shard has none.
     #[serde(default)]
     pub spare_nodes: Option<u64>,
+    /// Whether the meta group and every shard keep a quorum if any one zone fails; null if that is
+    /// unknown, because nodes have no `--zone`.
+    #[serde(default)]
+    pub zone_can_fail: Option<bool>,
+    /// Why `zone_can_fail` is not true, and what to do. Absent for up to three nodes without zones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone_advice: Option<String>,
     /// The responding node's state budget. The available bytes are those of the node with the least
     /// room, which limits the cluster. Absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -101,6 +108,9 @@ pub struct NodeView {
     pub http: Option<String>,
     /// Address for the other nodes.
     pub peer: String,
+    /// The node's `--zone`; absent if it has none, or the responding node does not know it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     /// False while the node joins the cluster and has no vote.
     #[serde(default = "yes")]
     pub voter: bool,
@@ -142,6 +152,9 @@ pub struct NodeView {
     /// The resident memory of its process, and how much it may use; null if unknown.
     #[serde(default)]
     pub memory: Option<Usage>,
+    /// Its own state budget; absent if unknown. The bytes in use can exceed it after a repair.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_budget: Option<Usage>,
 }
 
 /// How much of a resource is in use.
@@ -199,6 +212,9 @@ pub struct ShardView {
     pub last_log: u64,
     /// Ids of the voting nodes.
     pub voters: Vec<u64>,
+    /// What a replica of the shard takes of a node's state budget; absent if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_bytes: Option<u64>,
     /// Whether the responding node leads the shard and serves its requests.
     pub serving: bool,
     /// Why the responding node has stopped applying entries; null if it has not.

@@ -1,31 +1,33 @@
 //! The nodes of the cluster with their hosts and links, and everything that a run observes: events,
 //! log lines, violations.
 
+mod process;
+
+pub use process::wait_for_mismatch;
+
 use super::{
     DRIFT_PPM, InvariantViolation, Plan, PlannedStep, Report, Work, checkers::Checker,
-    disks::Disks, history::ClientHistory, leases::check_lease_repeatedly, members::Process,
-    plan::Ms, timers::Timers,
+    disks::Disks, history::ClientHistory, members::Process, plan::Ms, timers::Timers,
 };
 use baton_checkers::state::Waiver;
 use baton_core_sim::{plan::EventCounts, timeline::Timeline};
-use baton_node::{Node, NodeConfig};
-use baton_raft::{RaftConfig, faults};
+use baton_node::Node;
+use baton_raft::faults;
 use baton_storage::Crash;
 use madsim::{
     net::NetSim,
     rand::{Rng, seq::IteratorRandom, thread_rng},
     runtime::Handle,
     task::NodeId,
-    time::{Instant, sleep},
+    time::Instant,
 };
+use process::run_node;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    future::pending,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
 };
 
 /// The observations of a run. The caller owns them, so they outlive a panic in the simulation.
@@ -125,7 +127,7 @@ pub struct Cluster {
     pub dead_member_heard_at: AtomicU64,
 }
 
-/// The nodes that form the cluster. [`Cluster::nodes`] includes those that join later.
+/// The first three nodes. [`Cluster::nodes`] includes all others.
 pub const NODES: std::ops::RangeInclusive<u64> = 1..=3;
 pub fn http(id: u64) -> String {
     format!("10.0.0.{id}:7600")
@@ -156,7 +158,7 @@ impl Cluster {
             healthy_since: AtomicU64::new(0),
             dead_member_heard_at: AtomicU64::new(0),
         });
-        NODES.for_each(|id| cluster.start_host(id));
+        cluster.plan.founders().for_each(|id| cluster.start_host(id));
         cluster
     }
     /// Creates the host of a node with empty disks and starts the node.
@@ -329,7 +331,7 @@ impl Cluster {
     }
     /// The addresses that a new client is given. A sick node comes first.
     pub fn client_addresses(&self) -> Vec<String> {
-        let mut addresses: Vec<String> = NODES.map(http).collect();
+        let mut addresses: Vec<String> = self.plan.founders().map(http).collect();
         addresses.rotate_left(self.observed().sick_node.map_or(0, |(node, _)| node as usize - 1));
         addresses
     }
@@ -401,92 +403,4 @@ impl Cluster {
     pub fn set_connected(&self, id: u64, up: bool) {
         self.nodes().into_iter().filter(|o| *o != id).for_each(|o| self.set_link(id, o, up));
     }
-}
-
-/// Runs a node until its process ends.
-async fn run_node(id: u64, cluster: Arc<Cluster>) {
-    // The simulator releases the addresses of the previous process first.
-    sleep(Duration::from_millis(5)).await;
-    let (wal, snapshots, state) = {
-        let disks = lock(&cluster.disks);
-        let d = &disks[&id];
-        (d.wal.mount(), d.snapshots.mount(), d.state.mount())
-    };
-    let (snapshot_every, checkpoint_ms, directory) =
-        cluster.with_control(id, |c| (c.snapshot_every, c.checkpoint_ms, c.directory));
-    let usual = RaftConfig::default();
-    let raft = RaftConfig {
-        listen: cluster.peer(id),
-        secret: "secret".into(),
-        snapshot_every: snapshot_every.unwrap_or(cluster.plan.snapshot_every),
-        guard_ms: cluster.plan.guard_ms,
-        checkpoint_ms: checkpoint_ms.unwrap_or(usual.checkpoint_ms),
-        ..usual
-    };
-    let join = !NODES.contains(&id);
-    let peers = if join { cluster.members() } else { NODES.collect() };
-    let config = NodeConfig {
-        node: id,
-        http_advertise: http(id),
-        join,
-        peers: peers.into_iter().map(|n| (n, cluster.peer(n))).collect(),
-        shards: cluster.plan.shards,
-        limits: crate::plan::limits_of(id),
-        raft,
-        directory: directory.unwrap_or(u128::from(id) << 64 | 0xd1),
-        segment_bytes: 1 << 16,
-        // A checker reads every history record of the warm group.
-        history_budget: if cluster.plan.has_warm_group { u64::MAX } else { 32 << 10 },
-        place_shards: cluster.plan.nodes_change,
-        ..NodeConfig::default()
-    };
-    let node = match Node::start_with_state(config, wal, snapshots, &state).await {
-        Ok(node) => node,
-        Err(e) => return stop_node(&cluster, id, format!("does not start: {e}")),
-    };
-    cluster.event(format!("node {id} is up"));
-    cluster.observed().nodes.insert(id, node.clone());
-    let failed = {
-        let (node, cluster) = (node.clone(), cluster.clone());
-        async move {
-            let why = node.wait_for_failure().await;
-            stop_node(&cluster, id, format!("fails: {why}"));
-        }
-    };
-    tokio::spawn(failed);
-    let (watched, w) = (node.clone(), cluster.clone());
-    tokio::spawn(async move {
-        wait_for_mismatch(&watched).await;
-        w.record_violation("replicas-agree", format!("the checksums of node {id} differ"));
-    });
-    for shard in 0..cluster.plan.shards {
-        tokio::spawn(check_lease_repeatedly(id, shard, node.clone(), cluster.clone()));
-    }
-    let listener = match tokio::net::TcpListener::bind(http(id)).await {
-        Ok(l) => l,
-        Err(e) => return cluster.record_violation("live", format!("node {id} cannot listen: {e}")),
-    };
-    let router = baton_api::node_router(node, None, Arc::new(baton_api::Readings::default));
-    baton_api::serve(listener, router, pending()).await;
-}
-
-/// Returns when a checksum differs from a peer's, which only a rewound disk may cause.
-pub async fn wait_for_mismatch(node: &Node) {
-    while !node.differs_from_a_peer() {
-        sleep(Duration::from_millis(100)).await;
-    }
-}
-
-/// Stops a process that cannot continue.
-fn stop_node(cluster: &Arc<Cluster>, id: u64, why: String) {
-    if !cluster.with_control(id, |c| c.may_end) {
-        return cluster.record_violation("live", format!("node {id} {why}"));
-    }
-    cluster.event(format!("node {id} {why}"));
-    cluster.observed().nodes.remove(&id);
-    cluster.with_control(id, |c| c.ended = Some(why));
-    let w = cluster.clone();
-    cluster.spawn_on_admin(async move {
-        w.sim.kill(w.host(id));
-    });
 }

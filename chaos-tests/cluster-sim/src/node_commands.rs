@@ -65,7 +65,12 @@ impl NodeCase {
             let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, Default::default());
             runtime.block_on(async move {
                 baton_client::clock::set_source(faults::now_ns);
-                let mut plan = Plan { shards: 3, nodes_change: true, ..Plan::draw_as(seed, false) };
+                let mut plan = Plan {
+                    shards: 3,
+                    nodes_change: true,
+                    has_zones: false,
+                    ..Plan::draw_as(seed, false)
+                };
                 (plan.late_timers, plan.peer_copies) = Default::default();
                 let cluster = Cluster::new(plan, Arc::default());
                 let operator = Operator { cluster: cluster.clone(), nodes: NODES.collect() };

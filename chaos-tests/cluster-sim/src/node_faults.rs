@@ -3,7 +3,7 @@
 use super::{
     DRIFT_PPM, disks,
     events::ADDED_NODE_HIT,
-    harness::{Cluster, NODES},
+    harness::Cluster,
     plan::{Ms, PlannedStep, Target},
     runner::{pause, running_members, shard},
     scenarios::{self, failover},
@@ -43,7 +43,8 @@ pub async fn run_step(cluster: &Arc<Cluster>, topics: &Topics, mut planned: Plan
     if done {
         cluster.count_event(kind);
         cluster.observed().effective_steps.push(planned);
-        if planned.fault.target != Target::Workload && nodes.iter().any(|id| !NODES.contains(id)) {
+        let is_added = |id| !cluster.plan.founders().contains(id);
+        if planned.fault.target != Target::Workload && nodes.iter().any(is_added) {
             cluster.count_event(ADDED_NODE_HIT);
         }
     }

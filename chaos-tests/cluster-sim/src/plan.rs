@@ -63,6 +63,8 @@ pub struct Plan {
     pub round_trip_ms: Ms,
     /// Nodes join and leave, and the cluster distributes the shards over them.
     pub nodes_change: bool,
+    /// The cluster has six nodes in three zones instead of three, and distributes the shards.
+    pub has_zones: bool,
     /// One more group has named keys.
     pub has_keys: bool,
     /// One more group has planned moves, standbys and quick takeover.
@@ -77,6 +79,8 @@ pub struct Plan {
 pub const BEGIN: Ms = 6_000;
 /// The clock drift that the margins are made for (`safety.md` 10).
 pub const DRIFT_PPM: i64 = 50_000;
+/// Node `n` is in zone `n % ZONES`.
+pub const ZONES: u64 = 3;
 /// The percentage of runs that test one kind of fault alone.
 const SINGLE_KIND_PCT: u64 = 28;
 /// The percentage of the other runs that replace, add and remove nodes.
@@ -159,6 +163,11 @@ impl Plan {
         }
         plan.steps.sort_by_key(|planned| planned.at);
         plan
+    }
+
+    /// The nodes that form the cluster.
+    pub fn founders(&self) -> std::ops::RangeInclusive<u64> {
+        1..=if self.has_zones { 2 * ZONES } else { 3 }
     }
 
     /// The time until which other faults may keep a scenario from making progress.

@@ -46,6 +46,7 @@ pub fn run_rewind(seed: u64, bug: u8) -> Result<RewindOutcome, String> {
                 nodes_change: seed % 6 == 5,
                 shards: 1,
                 snapshot_every: 10_000,
+                has_zones: false,
                 ..Plan::draw_as(seed, false)
             };
             let cluster = Cluster::new(plan, Arc::default());

@@ -51,6 +51,9 @@ pub async fn run_scenario(cluster: &Arc<Cluster>, topics: &Topics, step: Step) -
         Step::SickenNode { node, sickness, ms } => {
             masking::sicken_node(cluster, node, sickness, ms).await
         }
+        Step::LoseZones { first, outage, ms } => {
+            masking::lose_zones(cluster, first, outage, ms).await
+        }
         Step::FailOverSlowly { sync_ms } => masking::fail_over_slowly(cluster, sync_ms).await,
         _ => run_failpoint_scenario(cluster, topics, step).await,
     }

@@ -5,7 +5,7 @@ use super::{
     harness::{Cluster, Observed},
     keys::has_keys,
     members::{Process, State, group, topic as group_topic},
-    plan::Ms,
+    plan::{Ms, Plan, ZONES},
     runner::{as_admin, pause},
     warm,
     workload::{Topics, admin, declare},
@@ -94,6 +94,7 @@ async fn wait_until_settled(cluster: &Arc<Cluster>, topics: &Topics) {
         pause(250).await;
         let settled = check_ready(cluster)
             .await
+            .and(check_spread(cluster).await)
             .and_then(|()| check_settled(cluster, &topics.lock().expect("no holder panics")));
         // Copies of requests are faults that outlast the steps.
         let end = start.max(cluster.dead_member_heard_at.load(SeqCst)) + SETTLE;
@@ -115,6 +116,31 @@ pub async fn check_ready(cluster: &Cluster) -> CheckResult {
         }
     }
     Ok(())
+}
+
+/// In a cluster with zones, every shard has a voter in each of them, and every node says that a zone
+/// can fail.
+pub async fn check_spread(cluster: &Cluster) -> CheckResult {
+    for id in cluster.plan.founders().filter(|_| cluster.plan.has_zones) {
+        let node = cluster.observed().nodes.get(&id).cloned();
+        let (Some(node), Some(host)) = (node, cluster.sim.get_node(cluster.host(id))) else {
+            return violation("live", format!("node {id} is not up"));
+        };
+        let Ok(status) = host.spawn(async move { node.cluster() }).await else { continue };
+        let zones = |voters: &[u64]| BTreeSet::from_iter(voters.iter().map(|node| node % ZONES));
+        let voters = Vec::from_iter(status.shards.into_iter().map(|shard| shard.voters));
+        let is_spread = voters.iter().all(|voters| voters.len() == 3 && zones(voters).len() == 3);
+        if !is_spread || status.zone_tolerance.can_fail != Some(true) {
+            let tolerance = status.zone_tolerance;
+            return violation("live", format!("node {id}: voters {voters:?}, {tolerance:?}"));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a node should have a shard's data. Of three nodes, all do.
+pub fn hosts(plan: &Plan, observed: &Observed, node: u64, shard: u16) -> bool {
+    !plan.has_zones || observed.nodes.get(&node).is_some_and(|node| node.data_and_vote(shard).1)
 }
 
 /// All nodes are up and have applied the same entries. Every live member can commit and uses
@@ -175,7 +201,8 @@ fn check_group_settled(
     }
     let no = shard_of(&GroupId::from(group), cluster.plan.shards);
     let mut applied = BTreeSet::new();
-    for (id, n) in &observed.nodes {
+    for (id, n) in observed.nodes.iter().filter(|(id, _)| hosts(&cluster.plan, observed, **id, no))
+    {
         let checked = n.inspect(no, |shard| check_members(shard, group, &running, topics, now));
         let Some((index, result)) = checked else {
             return violation("live", format!("node {id} has no shard {no}"));

@@ -15,7 +15,7 @@ use madsim::rand::{Rng, thread_rng};
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Sickness {
     /// The node's links to one or both of its `peers` are slow or thin, lose packets, or refuse new
-    /// connections.
+    /// connections. In a larger cluster, that means half of them or all.
     BadLinks {
         faults: LinkFaults,
         peers: usize,
@@ -41,7 +41,7 @@ pub enum Outage {
     StalledConnection,
 }
 
-/// Which directions are cut between the node and each of its two peers.
+/// Which directions are cut between the node and each of its two peers. Further peers take turns.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cut {
     pub incoming: [bool; 2],
@@ -51,14 +51,14 @@ pub struct Cut {
 impl Cut {
     fn set(&self, cluster: &Cluster, node: u64, is_active: bool) {
         for (i, peer) in cluster.others(node).into_iter().enumerate() {
-            cluster.set_one_way(peer, node, !(is_active && self.incoming[i]));
-            cluster.set_one_way(node, peer, !(is_active && self.outgoing[i]));
+            cluster.set_one_way(peer, node, !(is_active && self.incoming[i % 2]));
+            cluster.set_one_way(node, peer, !(is_active && self.outgoing[i % 2]));
         }
     }
 }
 
 impl Outage {
-    fn set(&self, cluster: &Cluster, node: u64, is_active: bool) {
+    pub fn set(&self, cluster: &Cluster, node: u64, is_active: bool) {
         match (self, is_active) {
             (Outage::Crash, true) => cluster.kill(node, false),
             (Outage::Crash, false) => cluster.restart(node),
@@ -94,7 +94,8 @@ impl Sickness {
         match *self {
             Sickness::BadLinks { faults, peers } => {
                 let faults = if is_active { faults } else { LinkFaults::default() };
-                for peer in cluster.others(node).into_iter().take(peers) {
+                let others = cluster.others(node);
+                for &peer in &others[..others.len() * peers / 2] {
                     links::set(node, peer, faults);
                 }
             }

@@ -1,6 +1,9 @@
 //! The steps of a run: faults and workload.
 
-use super::{plan::Ms, sickness::Sickness};
+use super::{
+    plan::Ms,
+    sickness::{Outage, Sickness},
+};
 
 /// A step of a run. Numbers without a range select one of the current nodes, members, groups or
 /// shards.
@@ -141,6 +144,8 @@ pub enum Step {
     StrainDisks { ms: Ms },
     /// A node stays sick, while members join and die. Node 0 is the leader of the first group.
     SickenNode { node: u64, sickness: Sickness, ms: Ms },
+    /// A zone of six nodes is down for `ms`. As soon as it is back, so is the next one.
+    LoseZones { first: u64, outage: Outage, ms: Ms },
     /// A leader loses power while all disks or links are slow.
     FailOverSlowly { sync_ms: Ms },
     /// An operator stops a node: it transfers its leaderships and shuts down.
@@ -261,6 +266,7 @@ impl Step {
             Step::DelayPersistence { ms, .. } => ms + 8_000,
             Step::FailLoneFollowerDisk { .. } => 20_000,
             Step::SickenNode { ms, .. } => *ms,
+            Step::LoseZones { ms, .. } => 2 * ms + 10_000,
             Step::FailOverSlowly { .. } => 16_000,
             Step::StrainDisks { ms } => ms + 5_000,
             Step::ShutDownNode { .. } | Step::CutPowerBeforeFollowerSync { .. } => 8_000,
@@ -326,6 +332,7 @@ impl Step {
                 | Step::FailLoneFollowerDisk { .. }
                 | Step::StrainDisks { .. }
                 | Step::SickenNode { .. }
+                | Step::LoseZones { .. }
                 | Step::FailOverSlowly { .. }
                 | Step::QueryDeposedMetaLeader { .. }
                 | Step::DropMetadataReply

@@ -29,8 +29,10 @@ impl FeatureLevel {
     pub const V0_5: FeatureLevel = FeatureLevel(7);
     /// The level of Baton 0.6 and 0.7.
     pub const V0_6: FeatureLevel = FeatureLevel(8);
+    /// The level of Baton 0.8. It changes no format, but the rules that place shards on nodes.
+    pub const V0_8: FeatureLevel = FeatureLevel(9);
     /// The newest level that this version supports.
-    pub const NEWEST: FeatureLevel = Self::V0_6;
+    pub const NEWEST: FeatureLevel = Self::V0_8;
 
     /// Whether this version reads and writes the level.
     pub fn is_supported(self) -> bool {

@@ -29,7 +29,10 @@ function Replace({ node, view }: { node: NodeView; view: ClusterView }) {
           <Command text={`baton cluster --servers ${server}`} />
         </li>
       </ol>
-      <p>Never start node {node.node_id} again afterwards. Workers are not affected.</p>
+      <p>
+        Never start node {node.node_id} again afterwards. Workers keep running, but update their
+        address lists if the new node has another address.
+      </p>
     </Dialog>
   );
 }
@@ -56,9 +59,20 @@ function spareText(view: ClusterView): { answer: string; text: string } {
     answer: 'No.',
     text:
       view.nodes.length < 3
-        ? 'The cluster has too few nodes: three tolerate one failure, five tolerate two.'
+        ? 'The cluster has too few nodes: it takes three to tolerate a failure.'
         : 'Some shards are not fully replicated yet. This page updates when they are.',
   };
+}
+
+function ZoneTolerance({ view }: { view: ClusterView }) {
+  const canFail = view.zone_can_fail ?? null;
+  if (canFail === null && !view.zone_advice) return null;
+  return (
+    <section class={canFail === false ? 'attention' : ''}>
+      <h2>Can a zone fail? {canFail === null ? 'Unknown.' : canFail ? 'Yes.' : 'No.'}</h2>
+      <p>{view.zone_advice ?? 'Any one zone can fail, and every group is still served.'}</p>
+    </section>
+  );
 }
 
 function state(n: NodeView): string {
@@ -96,6 +110,9 @@ function nodeColumns(view: ClusterView): Column<NodeView>[] {
     { head: 'Peer address', cell: (n) => n.peer, class: 'wide' },
     { head: 'Leads', cell: (n) => count(leads(n), 'shard'), class: 'number wide' },
   ];
+  if (view.nodes.some((n) => n.zone)) {
+    columns.push({ head: 'Zone', cell: (n) => n.zone ?? '–', class: 'wide' });
+  }
   if (view.nodes.some((n) => n.version)) {
     columns.push({ head: 'Version', cell: (n) => n.version ?? '–', class: 'wide' });
   }
@@ -192,6 +209,7 @@ export function NodesPage() {
           </>
         )}
       </section>
+      <ZoneTolerance view={view} />
       <section>
         <h2>Nodes, as node {view.node_id} sees them</h2>
         <Table

@@ -5,7 +5,7 @@
 //! nodes that start later and for the status of the cluster.
 
 use crate::{
-    cluster::membership::in_time,
+    cluster::replicas::in_time,
     raft_group::{META, RaftGroup},
     state::inner::Inner,
 };

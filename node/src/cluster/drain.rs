@@ -12,6 +12,7 @@ use crate::{
     state::inner::Inner,
 };
 use baton_raft::NodeId;
+use futures_util::future::join_all;
 use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,20 +30,19 @@ pub enum State {
 impl Inner {
     /// Asks the nodes now: their last status can be seconds old.
     pub async fn node_states(&self, nodes: &Nodes) -> BTreeMap<NodeId, State> {
-        let mut states = BTreeMap::new();
-        for node in nodes {
-            let status = match *node == self.config.node {
+        let state = async |node: NodeId| {
+            let status = match node == self.config.node {
                 true => Some(self.brief_status()),
-                false => ping(self, *node, self.own_status(), TIMEOUT).await,
+                false => ping(self, node, self.own_status(), TIMEOUT).await,
             };
-            let state = match status.filter(|status| status.details.can_store()) {
+            match status.filter(|status| status.details.can_store()) {
                 Some(status) if status.draining => State::Draining,
                 Some(_) => State::Available,
                 None => State::Down,
-            };
-            states.insert(*node, state);
-        }
-        states
+            }
+        };
+        let asked: Vec<_> = nodes.iter().map(|node| state(*node)).collect();
+        nodes.iter().copied().zip(join_all(asked).await).collect()
     }
 
     /// The inner error says why the request is refused.

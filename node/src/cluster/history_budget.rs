@@ -2,7 +2,10 @@
 
 use crate::{config::history_budget, locks::lock, state::inner::Inner};
 use baton_coordinator::types::encoding::FeatureLevel;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL_MS: u64 = 3_600_000;
@@ -25,6 +28,9 @@ pub async fn trim_history(inner: Arc<Inner>) {
     let mut warn_at = 0;
     loop {
         baton_raft::tick::sleep(TRIM_INTERVAL).await;
+        for (shard, bytes) in inner.shards.iter().zip(inner.history_bytes()) {
+            shard.history_bytes.store(bytes, Relaxed);
+        }
         let share = inner.history_budget() / u64::from(inner.config.shards);
         if inner.meta.image().feature_level < FeatureLevel::V0_5 {
             if inner.now() >= warn_at && inner.history_bytes().any(|bytes| bytes > share) {

@@ -3,11 +3,11 @@
 //! The voters of the meta group are the nodes of the cluster. Each shard has three of them as
 //! voters, and no other members, except a node that catches up to become a voter.
 //!
-//! The leader of each shard gives it the voters that `placement.rs` names. A change that was
-//! interrupted therefore continues by itself once the meta group has its new voters, and before that
-//! the same request continues it.
+//! The shards follow by themselves once the meta group has its new voters (`replicas.rs`). Before
+//! that, the same request continues a change that was interrupted.
 //!
-//! A change is refused if it would leave no quorum of working nodes (`safety.md` 40).
+//! A change is refused if it would leave no quorum of working nodes, or discard a replica that a
+//! shard needs (`safety.md` 40).
 //!
 //! A new node receives a vote only after it has registered its data directory and has caught up, so
 //! a node id whose directory was lost never votes again (`safety.md` 22).
@@ -15,12 +15,14 @@
 use crate::{
     cluster::{
         drain::{State, list},
-        leaders::reclaim_from_removed_nodes,
+        replicas::{CHANGE_TIMEOUT, catch_up, in_time},
     },
     errors::MetaRequestError,
-    locks::lock,
-    messages::peer::{NodeChange, NodeChangeStatus, PeerRequest, PeerResponse},
-    placement::{self, Nodes, VOTERS},
+    messages::{
+        peer::{NodeChange, NodeChangeStatus, PeerRequest, PeerResponse},
+        status::ShardReport,
+    },
+    placement::{Health, Host, Nodes, place},
     raft_group::{META, RaftGroup},
     requests::{
         forward::{self, PeerCallError},
@@ -28,17 +30,8 @@ use crate::{
     },
     state::inner::Inner,
 };
-use baton_coordinator::types::ids::Millis;
-use baton_raft::{GroupHandle, NodeId};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-
-/// Interval between two checks of the voters of the led shards.
-const PLACE_INTERVAL: Duration = Duration::from_millis(500);
-/// Time for a new node to catch up, before the request reports how far it is.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time without an answer of a node until others get its votes. A restart takes less.
-const LOST_MS: Millis = 10_000;
+use baton_raft::NodeId;
+use std::mem;
 
 impl Inner {
     /// Continues a change of the nodes, on the leader of the meta group. The caller repeats the
@@ -128,17 +121,7 @@ impl Inner {
                 return pending(reason);
             }
         }
-        let (shards, placement) = (self.config.shards, self.wanted_voters(&wanted));
-        let is_placed = |(no, voters): &(&RaftGroup, &Nodes)| {
-            let shard = self.report(**no);
-            let members = if self.data_is_on_members() { *voters } else { &wanted };
-            shard.settled && shard.voters == **voters && shard.members == *members
-        };
-        let placed = placement.iter().filter(is_placed).count();
-        Ok(NodeChangeStatus {
-            done: placed == usize::from(shards),
-            detail: format!("{placed} of {shards} shards are in place on nodes {}", list(&wanted)),
-        })
+        Ok(self.progress(change, &wanted))
     }
 
     /// Refuses a change after which no quorum of the nodes would work. A new node counts as working:
@@ -158,9 +141,11 @@ impl Inner {
         if wanted == voters {
             return Ok(());
         }
-        let states = self.node_states(&(voters & wanted)).await;
-        let down: Nodes =
-            states.iter().filter(|(_, s)| **s == State::Down).map(|(n, _)| *n).collect();
+        let states = self.node_states(voters).await;
+        let nodes_in = |state| -> Nodes {
+            states.iter().filter(|(_, s)| **s == state).map(|(node, _)| *node).collect()
+        };
+        let down = &nodes_in(State::Down) & wanted;
         if wanted.len() - down.len() <= wanted.len() / 2 {
             let (wanted, down) = (list(wanted), list(&down));
             return Err(format!(
@@ -168,100 +153,83 @@ impl Inner {
                  entries: {down}. Start, replace or remove them first"
             ));
         }
-        if wanted.is_subset(voters) && states.values().all(|s| *s != State::Available) {
+        if wanted.is_subset(voters) && nodes_in(State::Available).is_disjoint(wanted) {
             return Err(format!(
                 "no other node could take over: nodes {} are draining or down. Run `baton node \
                  drain NODE --cancel` first",
                 list(wanted)
             ));
         }
-        Ok(())
-    }
-
-    /// The voters that each shard should have if the cluster has these nodes. Empty while this node
-    /// does not know the voters of all shards.
-    fn wanted_voters(&self, cluster: &Nodes) -> BTreeMap<RaftGroup, Nodes> {
-        let voters = self.shard_voters();
-        if voters.values().any(Nodes::is_empty) {
-            return BTreeMap::new();
+        match change.remove.filter(|node| voters.contains(node)) {
+            Some(node) => self.check_replicas(node, &nodes_in(State::Down)),
+            None => Ok(()),
         }
-        let now = self.now();
-        let is_reachable = |node: &NodeId| {
-            let answered = lock(&self.peers).get(node).map_or(0, |p| p.at).max(self.started);
-            *node == self.config.node || now < answered + LOST_MS
+    }
+
+    /// Refuses to remove a node that a shard without a quorum needs. Such a shard cannot move.
+    fn check_replicas(&self, node: NodeId, down: &Nodes) -> Result<(), String> {
+        let is_needed = |no: &RaftGroup| {
+            let ShardReport { voters, members, .. } = self.report(*no);
+            // Nobody reports a shard whose voters are all down.
+            let has_replica =
+                if voters.is_empty() { down.contains(&node) } else { members.contains(&node) };
+            has_replica && 2 * (&voters - down).len() <= voters.len()
         };
-        let reachable: Nodes = cluster.iter().copied().filter(is_reachable).collect();
-        placement::place(&voters, if reachable.len() < VOTERS { cluster } else { &reachable })
+        let needed: Vec<RaftGroup> = self.shard_groups().filter(is_needed).collect();
+        if needed.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "node {node} is needed to restore the quorum of {}, because these nodes are down or \
+             cannot store entries: {}. Start or repair one of them, and run this command again. If \
+             their disks are lost, follow \"A shard has lost its quorum\" in the runbook",
+            name_shards(&needed),
+            list(down)
+        ))
     }
-}
 
-/// Replicates a group to a node without a vote. Returns whether the node has caught up.
-async fn catch_up(group: &GroupHandle, node: NodeId, address: &str) -> Result<bool, String> {
-    match tokio::time::timeout(CATCH_UP_TIMEOUT, group.add_learner(node, address.into())).await {
-        Ok(result) => result.map(|()| true),
-        // Replication continues.
-        Err(_) => Ok(false),
-    }
-}
-
-/// Gives every shard that this node leads the members and voters that it should have, until the node
-/// stops.
-pub async fn place_shards(inner: Arc<Inner>) {
-    if !inner.config.place_shards {
-        return;
-    }
-    loop {
-        baton_raft::tick::sleep(PLACE_INTERVAL).await;
-        let Some(meta) = inner.group(META) else { continue };
-        let mut nodes = meta.members();
-        let Some(cluster) = meta.settled_voters() else { continue };
-        nodes.retain(|node, _| cluster.contains(node));
-        let only_voters = inner.data_is_on_members();
-        for (no, voters) in inner.wanted_voters(&cluster) {
-            let Some(shard) = inner.group(no).filter(|g| g.status().is_leader) else { continue };
-            let mut nodes = nodes.clone();
-            nodes.retain(|node, _| !only_voters || voters.contains(node));
-            if let Err(reason) = change_members(&shard, voters, &nodes).await {
-                tracing::debug!(shard = no.shard(), %reason, "voters not changed yet, retrying");
+    /// How far the shards are in moving to `cluster`.
+    fn progress(&self, change: &NodeChange, cluster: &Nodes) -> NodeChangeStatus {
+        let (shards, mut hosts) = self.placement_facts(cluster);
+        let added = change.add.as_ref().map(|(node, _)| *node);
+        // The shards of a failing node wait, but may still be due to move to the new one.
+        let is_undecided = hosts.values().any(|host| host.health == Health::Failing);
+        let mut notes = String::new();
+        if let Some(node) = added {
+            // The new node's shards count although they do not move yet.
+            let host =
+                hosts.entry(node).or_insert(Host { health: Health::Lost, ..Host::default() });
+            if mem::replace(&mut host.health, Health::Steady) != Health::Steady {
+                notes += &format!("; waiting for node {node} to be steady");
             }
         }
-        if inner.leads(META) && inner.quorum_answers(META) {
-            reclaim_from_removed_nodes(&inner, &cluster).await;
+        let placement = place(&shards, &hosts);
+        let is_placed = |no: &RaftGroup| {
+            let Some(voters) = placement.get(no) else {
+                return self.places_by_facts() && !is_undecided;
+            };
+            let shard = self.report(*no);
+            let members = if self.data_is_on_members() { voters } else { cluster };
+            shard.settled && shard.voters == *voters && shard.members == *members
+        };
+        let mut moving: Vec<RaftGroup> = self.shard_groups().filter(|no| !is_placed(no)).collect();
+        let done = moving.is_empty() && !(added.is_some() && is_undecided);
+        let (all, nodes) = (usize::from(self.config.shards), list(cluster));
+        let detail =
+            format!("{} of {all} shards are in place on nodes {nodes}", all - moving.len());
+        moving.retain(|no| !self.has_quorum(*no));
+        if !moving.is_empty() {
+            notes += &format!("; waiting for a quorum in {}", name_shards(&moving));
         }
+        if added.is_some() && is_undecided {
+            notes += "; waiting for a node that does not answer or cannot store";
+        }
+        NodeChangeStatus { done, detail: if done { detail } else { detail + &notes } }
     }
 }
 
-/// Makes `nodes` the members of a shard, and `wanted` its voters.
-async fn change_members(
-    shard: &GroupHandle,
-    wanted: Nodes,
-    nodes: &BTreeMap<NodeId, String>,
-) -> Result<(), String> {
-    let (members, voters) = (shard.members(), shard.voters());
-    for (node, address) in nodes {
-        let gets_vote = wanted.contains(node) && !voters.contains(node);
-        if !gets_vote && members.contains_key(node) {
-            continue;
-        }
-        let has_caught_up = catch_up(shard, *node, address).await?;
-        if gets_vote && !has_caught_up {
-            return Err(format!("node {node} has not caught up"));
-        }
-    }
-    let change = async {
-        // This also completes a change that another leader has begun.
-        if shard.settled_voters().as_ref() != Some(&wanted) {
-            tracing::info!(shard = shard.number() - 1, from = ?voters, to = ?wanted, "moving votes");
-            shard.move_votes(wanted).await?;
-        }
-        let gone: Nodes = shard.members().into_keys().filter(|n| !nodes.contains_key(n)).collect();
-        if gone.is_empty() { Ok(()) } else { shard.remove_learners(gone).await }
-    };
-    in_time(change).await
-}
-
-/// Waits for a change of the voters. If it takes too long, a later call completes it.
-pub async fn in_time(change: impl Future<Output = Result<(), String>>) -> Result<(), String> {
-    let changed = tokio::time::timeout(CHANGE_TIMEOUT, change).await;
-    changed.map_err(|_| "the change is not committed yet")?
+/// For example `shards 0, 3`.
+fn name_shards(shards: &[RaftGroup]) -> String {
+    let numbers: Vec<String> = shards.iter().map(|no| no.shard().to_string()).collect();
+    format!("shard{} {}", if shards.len() == 1 { "" } else { "s" }, numbers.join(", "))
 }

@@ -7,14 +7,11 @@ use crate::{
         ClusterNode, ClusterProblem, ClusterStatus, NodeDetails, NodeProfile, NodeStatus, Phase,
         ShardStatus, Usage,
     },
+    placement::ShardSize,
     raft_group::{META, RaftGroup},
-    state::inner::{ALIVE_MS, Inner, PeerStatus},
+    state::inner::{ALIVE_MS, Inner, PeerStatus, TroubledGroups},
 };
-use baton_coordinator::{
-    command::Stalls,
-    decide::Silence,
-    types::ids::{GroupId, Millis},
-};
+use baton_coordinator::types::ids::Millis;
 use baton_raft::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,6 +20,8 @@ use std::{
 
 /// Maximum number of silent groups in a status, and of stalled groups.
 const REPORTED_GROUPS_MAX: usize = 1_000;
+/// How long the statuses repeat the same silent and stalled groups.
+const REPORTED_GROUPS_MS: Millis = 1_000;
 /// A peer counts as responsive for this long after its last reply.
 const ANSWERS_MS: Millis = 1_000;
 
@@ -39,8 +38,12 @@ impl Inner {
     pub fn own_status(&self) -> NodeStatus {
         let mut status = self.brief_status();
         if status.details.stall.is_none() {
-            status.details.silent_groups = self.own_silent_groups();
-            status.details.stalled_groups = self.own_stalled_groups();
+            let mut groups = lock(&self.troubled_groups);
+            if self.now() >= groups.valid_until {
+                *groups = self.find_troubled_groups();
+            }
+            status.details.silent_groups = groups.silent.clone();
+            status.details.stalled_groups = groups.stalled.clone();
         }
         status
     }
@@ -69,6 +72,7 @@ impl Inner {
                 profile: self.profile_of(self.config.node),
                 checksums: self.checksum_reports(),
                 vitals: self.own_vitals().map(Box::new),
+                hosting: Some(Box::new(self.own_hosting())),
             },
         }
     }
@@ -88,7 +92,10 @@ impl Inner {
         let silence = silence.map(|time| time.as_millis() as Millis);
         let at = silence.map_or(0, |ms| self.now().saturating_sub(ms).max(1));
         let answers = silence.is_some_and(|ms| ms <= ANSWERS_MS);
-        let peer = PeerStatus { status, at, received: self.now(), answers, is_unreachable: false };
+        let worked_before = lock(&self.peers).get(&from).map_or(0, |peer| peer.worked_at);
+        let worked_at = if status.details.can_store() { at } else { worked_before };
+        let received = self.now();
+        let peer = PeerStatus { status, at, worked_at, received, answers, is_unreachable: false };
         self.follow_moves(from, &peer);
         self.compare_checksums(from, &peer.status.details.checksums);
         lock(&self.peers).insert(from, peer);
@@ -105,18 +112,17 @@ impl Inner {
         }
     }
 
-    /// The silent groups of the shards that this node leads, at most 1,000.
-    fn own_silent_groups(&self) -> BTreeMap<GroupId, Silence> {
+    /// Scans all members of the shards that this node leads.
+    fn find_troubled_groups(&self) -> TroubledGroups {
         let now = self.config.clock.now();
-        let shards = self.shards.iter().flat_map(|s| s.shard().silent_groups(None, now));
-        shards.take(REPORTED_GROUPS_MAX).collect()
-    }
-
-    /// The groups of the shards that this node leads whose stalls need attention, at most 1,000.
-    fn own_stalled_groups(&self) -> BTreeMap<GroupId, Stalls> {
-        let now = self.config.clock.now();
-        let all = self.shards.iter().flat_map(|s| s.shard().stalled_groups(None, now));
-        all.filter(|(_, stalls)| stalls.problem.is_some()).take(REPORTED_GROUPS_MAX).collect()
+        let silent = self.shards.iter().flat_map(|s| s.shard().silent_groups(None, now));
+        let stalled = self.shards.iter().flat_map(|s| s.shard().stalled_groups(None, now));
+        let stalled = stalled.filter(|(_, stalls)| stalls.problem.is_some());
+        TroubledGroups {
+            silent: silent.take(REPORTED_GROUPS_MAX).collect(),
+            stalled: stalled.take(REPORTED_GROUPS_MAX).collect(),
+            valid_until: self.now() + REPORTED_GROUPS_MS,
+        }
     }
 
     pub fn cluster(&self) -> ClusterStatus {
@@ -129,12 +135,16 @@ impl Inner {
         if self.was_removed() {
             members.remove(&this);
         }
+        let hostings = self.hostings();
+        let sizes = self.shard_sizes(&hostings);
         let nodes = members.iter().map(|(id, address)| ClusterNode {
             id: *id,
             http: self.http(*id),
             peer: address.clone(),
+            zone: hostings.get(id).and_then(|hosting| hosting.zone.clone()),
+            state_budget: hostings.get(id).map(|hosting| hosting.state_budget),
             voter: voters.contains(id),
-            alive: *id == this || peers.get(id).is_some_and(|p| p.is_alive(self.now())),
+            alive: self.is_alive(*id),
             draining: if *id == this {
                 self.draining.load(Ordering::Acquire)
             } else {
@@ -168,15 +178,16 @@ impl Inner {
             feature_level: image.feature_level,
             next_feature_level: upgrade::next_level(self),
             spare_nodes: self.spare_nodes(),
+            zone_tolerance: self.zone_tolerance(&hostings),
             state_budget: self.budget_usage(),
             nodes: nodes.collect(),
             meta: ShardStatus { stopped: self.meta.stopped(), ..self.raft_status(META) },
-            shards: (0..self.config.shards).map(|shard| self.shard_status(shard)).collect(),
+            shards: (0..self.config.shards).map(|shard| self.shard_status(shard, &sizes)).collect(),
             problems: self.known_problems(&peers),
         }
     }
 
-    fn shard_status(&self, shard: u16) -> ShardStatus {
+    fn shard_status(&self, shard: u16, sizes: &BTreeMap<RaftGroup, ShardSize>) -> ShardStatus {
         let shared = &self.shards[usize::from(shard)];
         let raft = self.raft_status(RaftGroup::of(shard));
         ShardStatus {
@@ -184,6 +195,7 @@ impl Inner {
             // The lock of a stalled shard may never become free.
             serving: raft.quorum && !self.is_stalled() && shared.shard().leading_term().is_some(),
             stopped: shared.stopped(),
+            state_bytes: sizes.get(&RaftGroup::of(shard)).map(|size| size.state_bytes),
             // Raft reports an entry somewhat later than the shard.
             applied: raft.applied.max(shared.applied()),
             ..raft
@@ -226,6 +238,7 @@ impl Inner {
             applied: s.applied,
             last_log: s.last_log,
             voters: s.voters.into_iter().collect(),
+            state_bytes: None,
             serving: false,
             stopped: None,
         }
@@ -255,5 +268,27 @@ impl Inner {
     /// if their settings differ.
     pub fn cluster_name(&self) -> Option<String> {
         self.nodes().into_keys().find_map(|node| self.profile_of(node).cluster_name)
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+    use crate::config::NodeConfig;
+
+    #[test]
+    fn statuses_share_one_search_for_troubled_groups_and_are_fresh_otherwise() {
+        let inner = Inner::new(NodeConfig { node: 1, ..NodeConfig::default() });
+        let stalled = BTreeMap::from([("g".into(), Default::default())]);
+        *lock(&inner.troubled_groups) =
+            TroubledGroups { stalled, valid_until: Millis::MAX, ..TroubledGroups::default() };
+        inner.draining.store(true, Ordering::Release);
+        let status = inner.own_status();
+        assert!(status.draining && status.details.stalled_groups.len() == 1);
+
+        let before = inner.now();
+        lock(&inner.troubled_groups).valid_until = before;
+        assert!(inner.own_status().details.stalled_groups.is_empty());
+        assert!(lock(&inner.troubled_groups).valid_until >= before + REPORTED_GROUPS_MS);
     }
 }

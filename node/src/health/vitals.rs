@@ -32,8 +32,10 @@ impl Inner {
     pub fn measure_work(&self) {
         let samples = self.raft_groups().filter_map(|no| Some((no, self.sample(no)?))).collect();
         let (is_disk_full, now) = (self.is_disk_full(), self.now());
+        let meta_age = self.group(META).and_then(|meta| meta.quorum_age());
         let mut work = lock(&self.work);
         work.record(&samples, now);
+        work.record_silence(meta_age.unwrap_or_default().as_millis() as Millis);
         work.record_disk(is_disk_full, now);
     }
 
@@ -74,6 +76,7 @@ impl Inner {
             behind: work.behind.clone(),
             stopped,
             failed_write: work.failed_write(now),
+            is_new: work.is_new(now),
         })
     }
 

@@ -1,6 +1,10 @@
 //! The status of nodes, shards and the cluster.
 
-use crate::{placement::Nodes, raft_group::RaftGroup, replica::checksums::ChecksumReport};
+use crate::{
+    placement::{Nodes, ShardSize},
+    raft_group::RaftGroup,
+    replica::checksums::ChecksumReport,
+};
 use baton_coordinator::{
     command::Stalls,
     decide::Silence,
@@ -82,6 +86,22 @@ pub struct NodeDetails {
     /// None before version 0.7.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vitals: Option<Box<Vitals>>,
+    /// None before version 0.8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hosting: Option<Box<Hosting>>,
+}
+
+/// What the placement of shards needs to know about a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Hosting {
+    pub zone: Option<String>,
+    /// The node's own state budget, and what its metadata and shards take. That can be more.
+    pub state_budget: Usage,
+    /// The disk space that further replicas can use. None unless its disk has been full.
+    pub spare_disk_bytes: Option<u64>,
+    /// The shards that it hosts.
+    pub sizes: BTreeMap<RaftGroup, ShardSize>,
 }
 
 /// What a node has measured of its disk, its links and its work. Version 0.7 reports only the first
@@ -107,6 +127,9 @@ pub struct Vitals {
     pub stopped: BTreeSet<RaftGroup>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_write: Option<FailedWrite>,
+    /// The node has just started for the first time, so it cannot have been steady for long.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
 }
 
 /// An entry that has waited too long for a quorum, and is not about to commit.
@@ -216,6 +239,7 @@ pub struct ClusterStatus {
     pub next_feature_level: Option<(FeatureLevel, u64)>,
     /// How many more nodes can fail while every shard keeps a quorum. None: some shard has none.
     pub spare_nodes: Option<u64>,
+    pub zone_tolerance: ZoneTolerance,
     /// This node's state budget. Its free part is that of the node with the least room.
     pub state_budget: Usage,
     pub nodes: Vec<ClusterNode>,
@@ -227,6 +251,15 @@ pub struct ClusterStatus {
     pub problems: Vec<ClusterProblem>,
 }
 
+/// Whether the meta group and every shard would keep a quorum without any one zone.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ZoneTolerance {
+    /// None if that is unknown.
+    pub can_fail: Option<bool>,
+    /// Why not, and what to do. None for a cluster of up to three nodes without zones.
+    pub advice: Option<String>,
+}
+
 /// One node of the cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterNode {
@@ -235,6 +268,10 @@ pub struct ClusterNode {
     pub http: Option<String>,
     /// Its address for peers.
     pub peer: String,
+    /// None if the node has none, or has not reported it.
+    pub zone: Option<String>,
+    /// See [`Hosting::state_budget`].
+    pub state_budget: Option<Usage>,
     /// False while the node joins the cluster.
     pub voter: bool,
     /// The node has answered the reporting one within the last 3 s.
@@ -277,6 +314,8 @@ pub struct ShardStatus {
     /// The last log index on the same node.
     pub last_log: u64,
     pub voters: Vec<u64>,
+    /// What a replica takes of a state budget. None if that is unknown.
+    pub state_bytes: Option<u64>,
     /// This node leads the shard and serves requests.
     pub serving: bool,
     /// Why this node has stopped applying entries.

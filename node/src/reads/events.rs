@@ -225,7 +225,10 @@ impl EventReader {
                 let cluster = self.inner.cluster();
                 // Resource usage changes all the time, and is no reason for an event.
                 let mut compared = cluster.clone();
-                compared.nodes.iter_mut().for_each(|n| n.profile = Default::default());
+                for node in &mut compared.nodes {
+                    (node.profile, node.state_budget) = Default::default();
+                }
+                compared.shards.iter_mut().for_each(|shard| shard.state_bytes = None);
                 compared.state_budget = Default::default();
                 if self.cluster.as_ref() == Some(&compared) {
                     return None;

@@ -37,12 +37,17 @@ impl NodeBudget {
 
     /// The estimated size of the state on this node.
     pub fn used(&self) -> u64 {
+        let shards = self.shards.iter().map(|shard| shard.bytes.load(Relaxed));
+        self.used_by_metadata() + shards.sum::<u64>()
+    }
+
+    pub fn used_by_metadata(&self) -> u64 {
         let image = self.meta.image();
         let mut known = lock(&self.metadata_bytes);
         if known.0 != image.revision {
             *known = (image.revision, footprint::of_metadata(&image));
         }
-        known.1 + self.shards.iter().map(|shard| shard.bytes.load(Relaxed)).sum::<u64>()
+        known.1
     }
 
     pub fn own_free(&self) -> u64 {

@@ -69,6 +69,8 @@ pub struct SharedShard {
     pub client_load: Arc<ClientLoad>,
     /// The estimated size of the state, for readers without the lock.
     pub bytes: AtomicU64,
+    /// The size of the history about a second ago, for readers that must not wait for its lock.
+    pub history_bytes: AtomicU64,
     /// The number of groups, for readers without the lock.
     pub groups: AtomicU64,
     /// Held while a job runs, for each kind of job.
@@ -107,6 +109,7 @@ impl SharedShard {
             latency: ShardLatency::default(),
             longest_step: LongestStep::default(),
             bytes: AtomicU64::new(0),
+            history_bytes: AtomicU64::new(0),
             groups: AtomicU64::new(0),
             job_turns: Default::default(),
             moved_in: AtomicU64::new(0),

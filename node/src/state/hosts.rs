@@ -79,23 +79,27 @@ impl Inner {
 
     /// How many more nodes can fail while every shard keeps a quorum. None: some shard has none.
     pub fn spare_nodes(&self) -> Option<u64> {
-        let answers = |node: &NodeId| *node == self.config.node || self.answers(*node);
         let spare = |no| {
             let report = self.report(no);
-            let is_ready = |node: &&NodeId| {
-                let ready = report.ready.as_ref();
-                ready.map_or_else(|| answers(node), |r| r.contains(node))
-                    && self.can_store(**node)
-                    && self.standing(**node, no) == Standing::Sound
-            };
-            let ready = report.voters.iter().filter(is_ready).count();
+            let ready = self.working_voters(no, &report).len();
             report.quorum.then_some(ready.saturating_sub(report.voters.len() / 2 + 1) as u64)
         };
         self.raft_groups().map(spare).min()?
     }
 
+    /// The voters with which a Raft group could go on.
+    pub fn working_voters(&self, no: RaftGroup, report: &ShardReport) -> Nodes {
+        let answers = |node: &NodeId| *node == self.config.node || self.answers(*node);
+        let is_working = |node: &NodeId| {
+            report.ready.as_ref().map_or_else(|| answers(node), |ready| ready.contains(node))
+                && self.can_store(*node)
+                && self.standing(*node, no) == Standing::Sound
+        };
+        report.voters.iter().copied().filter(is_working).collect()
+    }
+
     /// A node that is stalled, or whose disk is full, takes no entries although it answers.
-    fn can_store(&self, node: NodeId) -> bool {
+    pub fn can_store(&self, node: NodeId) -> bool {
         if node == self.config.node {
             return !self.is_disk_full() && !self.is_stalled();
         }
@@ -133,11 +137,6 @@ impl Inner {
     /// The term of this leader, if `node` has left a shard and this is committed.
     pub async fn term_without(&self, shard: u16, node: NodeId) -> Option<Term> {
         self.group(RaftGroup::of(shard))?.term_without(node).await
-    }
-
-    /// The voters of each shard, by the number of its Raft group. While they change, the next ones.
-    pub fn shard_voters(&self) -> BTreeMap<RaftGroup, Nodes> {
-        self.shard_groups().map(|no| (no, self.report(no).voters)).collect()
     }
 
     /// The leader of Raft group `no`, as far as this node knows.
@@ -178,6 +177,11 @@ impl Inner {
     pub fn answers(&self, peer: NodeId) -> bool {
         let now = self.now();
         lock(&self.peers).get(&peer).is_some_and(|p| p.answers && p.is_alive(now))
+    }
+
+    pub fn is_alive(&self, node: NodeId) -> bool {
+        let now = self.now();
+        node == self.config.node || lock(&self.peers).get(&node).is_some_and(|p| p.is_alive(now))
     }
 
     /// Whether a node is alive and accepts leaderships.

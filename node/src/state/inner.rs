@@ -19,6 +19,8 @@ use crate::{
     },
 };
 use baton_coordinator::{
+    command::Stalls,
+    decide::Silence,
     shard::shard_of,
     types::{
         ids::{GroupId, Millis},
@@ -47,6 +49,8 @@ pub struct PeerStatus {
     pub status: NodeStatus,
     /// When the peer had last answered this node at the arrival, on this node's clock. 0: never.
     pub at: Millis,
+    /// The same for the last status in which it could store entries.
+    pub worked_at: Millis,
     /// When the status arrived.
     pub received: Millis,
     /// False if the peer has not answered the last status of this node.
@@ -59,6 +63,14 @@ pub struct PeerStatus {
 #[derive(Default)]
 pub struct GroupProblems {
     pub texts: SharedMap<GroupId, Arc<str>>,
+    pub valid_until: Millis,
+}
+
+/// The last search of the led shards, which the statuses for all peers share.
+#[derive(Default)]
+pub struct TroubledGroups {
+    pub silent: BTreeMap<GroupId, Silence>,
+    pub stalled: BTreeMap<GroupId, Stalls>,
     pub valid_until: Millis,
 }
 
@@ -87,6 +99,7 @@ pub struct Inner {
     /// theirs while they wait for the other.
     pub forwarded_reads: ReadBudget,
     pub group_problems: tokio::sync::Mutex<GroupProblems>,
+    pub troubled_groups: Mutex<TroubledGroups>,
     /// Held while this node transfers its leaderships.
     pub transferring: tokio::sync::Mutex<()>,
     /// Requests a status of all peers now.
@@ -124,6 +137,7 @@ impl Inner {
             reads: ReadBudget::with_share(config.read_budget),
             forwarded_reads: ReadBudget::with_share(config.read_budget),
             group_problems: tokio::sync::Mutex::default(),
+            troubled_groups: Mutex::default(),
             budget: NodeBudget::new(config.state_budget, meta.clone(), shards.clone()),
             meta,
             shards,

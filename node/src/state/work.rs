@@ -19,6 +19,10 @@ const BEHIND_MS: Millis = 5_000;
 const GAP_MAX_MS: Millis = 1_500;
 /// How long a node with a full disk waits for the news that its peers' disks are full too.
 const DISK_NEWS_MS: Millis = 1_000;
+/// How long a node is new after its first start. By then it is steady, if it ever will be.
+const NEW_MS: Millis = 60_000;
+/// A pause or a cut of this length ends that time.
+const INTERRUPTION_MS: Millis = 3_000;
 
 /// One Raft group at one moment. A group without a quorum has no sample, because nobody could do
 /// its work.
@@ -59,11 +63,18 @@ pub struct Work {
     disk_full_since: Option<Millis>,
     /// The policy wants others to lead, because this node's disk is full and theirs are not.
     pub gives_way_for_space: bool,
+    /// This process has had a full disk.
+    pub has_run_out_of_space: bool,
+    /// Until then this node is new, unless it is interrupted first.
+    new_until: Millis,
 }
 
 impl Work {
     pub fn record(&mut self, samples: &BTreeMap<RaftGroup, Sample>, now: Millis) {
         let elapsed_ms = now.saturating_sub(self.sampled_at).min(GAP_MAX_MS);
+        if now.saturating_sub(self.sampled_at) > INTERRUPTION_MS {
+            self.new_until = 0;
+        }
         self.sampled_at = now;
         self.overdue.clear();
         self.behind.clear();
@@ -96,6 +107,24 @@ impl Work {
 
     pub fn record_disk(&mut self, is_full: bool, now: Millis) {
         self.disk_full_since = is_full.then(|| self.disk_full_since.unwrap_or(now));
+        self.has_run_out_of_space |= is_full;
+    }
+
+    /// This process runs on a new data directory.
+    pub fn record_first_start(&mut self, now: Millis) {
+        (self.sampled_at, self.new_until) = (now, now + NEW_MS);
+    }
+
+    /// The meta group's leader was last heard this long ago.
+    pub fn record_silence(&mut self, ms: Millis) {
+        if ms > INTERRUPTION_MS {
+            self.new_until = 0;
+        }
+    }
+
+    /// Whether this node has just started for the first time, and has worked ever since.
+    pub fn is_new(&self, now: Millis) -> bool {
+        now < self.new_until && !self.has_run_out_of_space
     }
 
     /// Until the news arrives, the peers seem to have space although their disks are full too.
@@ -174,6 +203,23 @@ mod tests {
         assert_eq!(reported(12, |s| follower(if s < 8 { 0 } else { 9 }, 9)), [5, 6, 7, 8]);
         assert_eq!(reported(30, |s| follower(s, s + 2)), NEVER);
         assert_eq!(reported(30, |s| follower(s, s + 8)), Vec::from_iter(5..30));
+    }
+
+    #[test]
+    fn a_node_is_new_until_it_is_interrupted() {
+        let is_new_after = |event: fn(&mut Work)| {
+            let mut work = Work::default();
+            work.record_first_start(10_000);
+            event(&mut work);
+            assert!(!work.is_new(70_000));
+            work.is_new(20_000)
+        };
+        assert!(is_new_after(|work| work.record(&BTreeMap::new(), 10_500)));
+        assert!(is_new_after(|work| work.record_silence(900)));
+        assert!(!is_new_after(|work| work.record(&BTreeMap::new(), 14_000)));
+        assert!(!is_new_after(|work| work.record_silence(4_000)));
+        assert!(!is_new_after(|work| work.record_disk(true, 11_000)));
+        assert!(!Work::default().is_new(0), "a restart");
     }
 
     #[test]

@@ -99,3 +99,58 @@ async fn shards_move_when_nodes_come_and_go() {
     rebalance(&w, &mut members).await;
     w.stop_all().await;
 }
+
+/// A cluster of five nodes whose shards are in place.
+async fn start_five() -> NodeHarness {
+    let mut w = NodeHarness::stopped(5);
+    w.configure = Box::new(|config| config.steady_ms = 0);
+    let w = w.start_stopped(&vec![Handle::current(); 5]).await;
+    wait_until_even(&w, &[1, 2, 3, 4, 5]).await;
+    w
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_a_full_disk_is_replaced_until_it_has_room() {
+    let w = start_five().await;
+    declare(w.any(0), 6).await;
+    w.disks[&5].wal.set_full(true);
+    eventually_async("the disk is full", async || {
+        for n in 0..8 {
+            let commit = request(&format!("fill-{n}"), admin_commit(6, 1, &"x".repeat(4_000)));
+            let _ = w.nodes[&1].request(commit, WAIT).await;
+        }
+        metric(&w.nodes[&5], "baton_disk_full", "") > 0.0
+    })
+    .await;
+    eventually_async("the other nodes have its replicas", async || {
+        let cluster = w.nodes[&1].cluster();
+        let has_moved = cluster.shards.iter().all(|s| s.quorum && !s.voters.contains(&5));
+        if has_moved && cluster.spare_nodes == Some(1) { Ok(()) } else { Err(cluster.shards) }
+    })
+    .await;
+    w.disks[&5].wal.set_full(false);
+    wait_until_even(&w, &[1, 2, 3, 4, 5]).await;
+    w.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_a_shard_without_a_quorum_needs_is_not_removed() {
+    let mut w = start_five().await;
+    let [first, second, survivor] = w.any(0).cluster().shards[0].voters[..] else { panic!() };
+    w.stop(first).await;
+    w.stop(second).await;
+    let new_node = Some((6, baton_testkit::reserve_address()));
+    let replace = NodeChange { add: new_node, remove: Some(survivor) };
+    for change in [NodeChange { add: None, remove: Some(first) }, replace] {
+        let refusal = eventually_async("the change is refused", async || {
+            w.any(0).change_nodes(change.clone()).await.ok()?.err()
+        });
+        let refusal = refusal.await;
+        assert!(refusal.contains("is needed to restore the quorum of shard"), "{refusal}");
+    }
+    assert_eq!(w.any(0).cluster().nodes.len(), 5, "nothing has changed");
+
+    w.restart(second).await.unwrap();
+    change(&w, NodeChange { add: None, remove: Some(first) }).await;
+    w.stop_all().await;
+}

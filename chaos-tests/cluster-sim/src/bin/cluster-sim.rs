@@ -121,7 +121,7 @@ usage: cluster-sim COMMAND
 
     /// Whether a run has a step of this kind.
     fn has_step(seed: u64, name: &str) -> bool {
-        Plan::draw(seed).steps.iter().any(|planned| format!("{:?}", planned.step).contains(name))
+        Plan::draw(seed).steps.iter().any(|planned| format!("{planned:?}").contains(name))
     }
 
     /// How many runs had each property.

@@ -1,6 +1,6 @@
 //! Draws the steps and settings of the runs that require progress during their fault.
 
-use super::{Ms, Plan, fault::Draw};
+use super::{Ms, Plan, ZONES, fault::Draw};
 use crate::{
     sickness::{Cut, Outage, Sickness},
     step::Step,
@@ -29,6 +29,11 @@ pub(super) fn masked_fault(plan: &mut Plan) {
         has_warm_group: false,
         ..plan.clone()
     };
+}
+
+pub(super) fn six_nodes(plan: &mut Plan) {
+    masked_fault(plan);
+    plan.has_zones = true;
 }
 
 /// A failover has several elections, and commits keep the disks busy.
@@ -127,4 +132,28 @@ pub(super) fn lapses(draw: &mut Draw) -> Step {
     let outage = Outage::Cut(Cut { incoming: [true; 2], outgoing: [false; 2] });
     let (down, up) = (draw.range(380, 500), draw.range(2_000, 7_000));
     draw.sicken(Sickness::Recurring { outage, down, up })
+}
+
+pub(super) fn any_sickness(draw: &mut Draw) -> Step {
+    let kinds: [fn(&mut Draw) -> Step; 11] = [
+        slow_links,
+        lossy_links,
+        thin_links,
+        refused_connections,
+        stalled_connections,
+        cut_links,
+        slow_disk,
+        crashes,
+        pauses,
+        cuts,
+        lapses,
+    ];
+    draw.pick(&kinds)(draw)
+}
+
+/// The shorter outages end before the other nodes take over the zone's replicas.
+pub(super) fn lost_zones(draw: &mut Draw) -> Step {
+    let cut = Outage::Cut(Cut { incoming: [true; 2], outgoing: [true; 2] });
+    let outage = draw.pick(&[Outage::Crash, Outage::Pause, cut]);
+    Step::LoseZones { first: draw.range(1, ZONES), outage, ms: draw.range(8_000, 30_000) }
 }

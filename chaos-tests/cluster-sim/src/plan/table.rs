@@ -261,6 +261,8 @@ pub static FAULTS: &[Fault] = &[
     masked(Node, "sick node: recurring pauses", sick::pauses),
     masked(Link, "sick node: recurring cuts", sick::cuts),
     masked(Link, "sick node: recurring lapses", sick::lapses).single(1),
+    masked(Node, "six nodes: one is sick", sick::any_sickness).needs(sick::six_nodes),
+    masked(Node, "six nodes: a zone is down", sick::lost_zones).needs(sick::six_nodes),
     masked(Disk, "failover on slow disks", |_| Step::FailOverSlowly { sync_ms: 300 })
         .single(1)
         .needs(sick::slow_failover),

@@ -1,16 +1,18 @@
-//! One sick node is no worse than one dead node. These scenarios require progress *during* a fault:
-//! no member loses its lease, requests succeed in time, and dead members' partitions move.
+//! One sick node or lost zone is no worse than one dead node. These scenarios require progress
+//! *during* a fault: no member loses its lease, requests succeed in time, and dead members'
+//! partitions move.
 
 use super::{
     super::{
         harness::{Cluster, NODES, http},
         members::{self, Process, group},
-        plan::Ms,
+        plan::{Ms, ZONES},
         runner::{as_admin, pause},
-        sickness::{Sickness, set_sync_time},
+        settled::check_spread,
+        sickness::{Outage, Sickness, set_sync_time},
         workload::shard_of_group,
     },
-    strain::check_recovery,
+    strain::{RECOVERY, check_recovery},
 };
 use baton_checkers::worker_log::WorkerRecord;
 use baton_client::Admin;
@@ -51,6 +53,40 @@ pub async fn sicken_node(cluster: &Arc<Cluster>, node: u64, sickness: Sickness, 
     cluster.observed().sick_node = None;
     check_recovery(cluster).await;
     requests.await.is_ok() && large_writes.await.is_ok()
+}
+
+/// Takes down one zone after another, each for `ms`. The cluster must survive the second loss as
+/// soon as it says so, and must say so within the time for a recovery.
+pub async fn lose_zones(cluster: &Arc<Cluster>, first: u64, outage: Outage, ms: Ms) -> bool {
+    for zone in [first, first + 1].map(|zone| zone % ZONES) {
+        wait_for_spread(cluster).await;
+        let end = cluster.now() + ms;
+        cluster.event(format!("the nodes of zone {zone} are lost"));
+        let requests = madsim::task::spawn(check_requests(cluster.clone(), end));
+        madsim::task::spawn(check_takeovers(cluster.clone(), 0, end));
+        let nodes = Vec::from_iter(cluster.plan.founders().filter(|node| node % ZONES == zone));
+        nodes.iter().for_each(|node| outage.set(cluster, *node, true));
+        pause(ms).await;
+        nodes.iter().for_each(|node| outage.set(cluster, *node, false));
+        if requests.await.is_err() {
+            return false;
+        }
+    }
+    wait_for_spread(cluster).await;
+    check_recovery(cluster).await;
+    true
+}
+
+/// Waits until every node reports that a zone can fail.
+async fn wait_for_spread(cluster: &Cluster) {
+    let end = cluster.now() + RECOVERY;
+    loop {
+        let Err(why) = check_spread(cluster).await else { return };
+        if cluster.now() > end {
+            return cluster.record_result(Err(why));
+        }
+        pause(100).await;
+    }
 }
 
 /// Kills a leader while every sync takes `sync_ms`, and waits until all shards are served again.

@@ -3,11 +3,11 @@
 
 use super::super::{
     disks::{self, applied, disks},
-    harness::{Cluster, NODES},
+    harness::Cluster,
     members::topic,
     plan::Ms,
     runner::pause,
-    settled::check_ready,
+    settled::{check_ready, hosts},
 };
 use super::disk::POINTS;
 use baton_coordinator::{
@@ -21,7 +21,7 @@ use std::{sync::Arc, time::Duration};
 /// The longest sync.
 const SYNC_MAX: Ms = 30_000;
 /// How long the cluster may take to recover after the last fault.
-const RECOVERY: Ms = 15_000;
+pub const RECOVERY: Ms = 15_000;
 /// Groups without members, whose commits fill the logs.
 const BALLAST_GROUPS: u64 = 4;
 
@@ -155,23 +155,28 @@ async fn commit_ballast(cluster: &Cluster, bytes: usize) -> bool {
 /// Checks that all nodes run, take writes and catch up in time.
 pub async fn check_recovery(cluster: &Cluster) {
     let end = cluster.now() + RECOVERY;
+    let nodes = || cluster.plan.founders();
     let mut target = None;
     while cluster.now() < end && !cluster.has_violation() {
         pause(100).await;
-        if !NODES.into_iter().all(|node| cluster.is_up(node)) {
+        if !nodes().all(|node| cluster.is_up(node)) {
             continue;
         }
-        let positions: Vec<Vec<u64>> = NODES.map(|node| applied(cluster, node)).collect();
+        let positions: Vec<Vec<u64>> = nodes().map(|node| applied(cluster, node)).collect();
         let newest = |shard: usize| positions.iter().map(|node| node[shard]).max().unwrap_or(0);
         let target: &Vec<u64> =
             target.get_or_insert_with(|| (0..positions[0].len()).map(newest).collect());
-        let has_caught_up =
-            positions.iter().all(|node| node.iter().zip(target).all(|(a, b)| a >= b));
+        let has_caught_up = nodes().zip(&positions).all(|(node, applied)| {
+            let mut shards = (0..).zip(applied.iter().zip(target));
+            shards.all(|(shard, (a, b))| {
+                a >= b || !hosts(&cluster.plan, &cluster.observed(), node, shard)
+            })
+        });
         if has_caught_up && check_ready(cluster).await.is_ok() && commit_ballast(cluster, 0).await {
             return;
         }
     }
-    let positions: Vec<Vec<u64>> = NODES.map(|node| applied(cluster, node)).collect();
+    let positions: Vec<Vec<u64>> = nodes().map(|node| applied(cluster, node)).collect();
     cluster.record_violation(
         "live",
         format!(

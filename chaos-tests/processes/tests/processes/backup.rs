@@ -1,5 +1,5 @@
-//! A cluster loses the disks of all nodes and returns from a backup, while its workers run. Takes
-//! about 50 s.
+//! A cluster loses the disks of all nodes and returns from a backup with more shards, while its
+//! workers run. Takes about 50 s.
 
 use baton_checkers::belief;
 use baton_process_tests::*;
@@ -44,6 +44,7 @@ fn a_lost_cluster_returns_from_its_backup() {
     }
     w.restore(&backup);
     for n in 1..=3 {
+        w.hosts[n - 1].env.push(("BATON_SHARDS".into(), "12".into()));
         w.start_node(n);
     }
     for n in 1..=3 {
@@ -54,6 +55,7 @@ fn a_lost_cluster_returns_from_its_backup() {
     for (partition, offset) in &before {
         assert!(restored.get(partition) >= Some(offset), "{partition}: {offset} of {restored:?}");
     }
+    assert_eq!(w.ask("GET", "/v1/cluster", "")["shards"].as_array().map(Vec::len), Some(12));
     let page = tenants(&w, "GET", "keys", "");
     let keys = page["items"].as_array().expect("keys").iter();
     let keys: Vec<_> =

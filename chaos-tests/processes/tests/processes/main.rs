@@ -11,3 +11,4 @@ mod metrics;
 mod nodes;
 mod secure;
 mod steps;
+mod zones;

@@ -1,0 +1,128 @@
+//! Gathers the facts that the placement of shards reads.
+
+use crate::{
+    locks::lock,
+    messages::status::{Hosting, Usage},
+    placement::{Health, Host, Hosts, Nodes, ShardFacts, ShardSize, Shards, VOTERS},
+    raft_group::{META, RaftGroup},
+    state::inner::Inner,
+};
+use baton_coordinator::types::{encoding::FeatureLevel, ids::Millis};
+use baton_raft::NodeId;
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
+
+/// How long a node may fail until others get its votes. A restart takes less.
+const LOST_MS: Millis = 10_000;
+/// Snapshots and the checkpoint take up to this multiple of a shard's state and history.
+const DISK_FACTOR: u64 = 10;
+
+impl Inner {
+    pub fn own_hosting(&self) -> Hosting {
+        // Without this limit, a node would get back what has just filled its disk.
+        let has_run_out = lock(&self.work).has_run_out_of_space;
+        let disk = self.group(META).and_then(|meta| meta.disk_space()).filter(|_| has_run_out);
+        let size = |no: RaftGroup| {
+            let shard = &self.shards[usize::from(no.shard())];
+            let state_bytes = shard.bytes.load(Relaxed);
+            let disk_bytes = DISK_FACTOR * (state_bytes + shard.history_bytes.load(Relaxed));
+            (no, ShardSize { state_bytes, disk_bytes })
+        };
+        let (used_bytes, total_bytes) = (self.budget.used(), self.config.state_budget);
+        Hosting {
+            zone: self.config.zone.clone(),
+            state_budget: Usage { used_bytes, total_bytes },
+            spare_disk_bytes: disk.map(|(_, free, wanted)| free.saturating_sub(wanted)),
+            sizes: self.shard_groups().filter(|no| self.hosts(*no)).map(size).collect(),
+        }
+    }
+
+    /// What each node has last reported, even if it is dead now.
+    pub fn hostings(&self) -> BTreeMap<NodeId, Hosting> {
+        let own = (self.config.node, self.own_hosting());
+        let peers = lock(&self.peers);
+        let theirs = peers.iter().filter_map(|(node, peer)| {
+            Some((*node, peer.status.details.hosting.as_deref()?.clone()))
+        });
+        theirs.chain([own]).collect()
+    }
+
+    /// The largest replica of each shard on a running node. That is the same for every observer.
+    pub fn shard_sizes(
+        &self,
+        hostings: &BTreeMap<NodeId, Hosting>,
+    ) -> BTreeMap<RaftGroup, ShardSize> {
+        let mut sizes = BTreeMap::<RaftGroup, ShardSize>::new();
+        let running = hostings.iter().filter(|(node, _)| self.is_alive(**node));
+        for (no, size) in running.flat_map(|(_, hosting)| &hosting.sizes) {
+            let largest = sizes.entry(*no).or_default();
+            largest.state_bytes = largest.state_bytes.max(size.state_bytes);
+            largest.disk_bytes = largest.disk_bytes.max(size.disk_bytes);
+        }
+        sizes
+    }
+
+    /// Whether placement considers more than counts. All leaders must follow the same rules.
+    pub fn places_by_facts(&self) -> bool {
+        self.meta.image().feature_level >= FeatureLevel::V0_8
+    }
+
+    /// The shards whose voters this node knows, and the nodes of `cluster`.
+    pub fn placement_facts(&self, cluster: &Nodes) -> (Shards, Hosts) {
+        let hostings = self.hostings();
+        let sizes = self.shard_sizes(&hostings);
+        let facts = |no| {
+            let (report, size) = (self.report(no), sizes.get(&no).copied().unwrap_or_default());
+            (no, ShardFacts { voters: report.voters, members: report.members, size })
+        };
+        let mut shards: Shards = self.shard_groups().map(facts).collect();
+        shards.retain(|_, shard| !shard.voters.is_empty());
+        if !self.places_by_facts() {
+            if shards.len() < usize::from(self.config.shards) {
+                shards.clear();
+            }
+            return (shards, self.reachable_hosts(cluster));
+        }
+        let (view, metadata_bytes) = (self.leadership_view(), self.budget.used_by_metadata());
+        let host = |node: NodeId| {
+            let health = self.failure_of(node).unwrap_or_else(|| {
+                let is_steady = view.is_node_steady(node, self.config.steady_ms);
+                if is_steady { Health::Steady } else { Health::Unsteady }
+            });
+            let hosting = hostings.get(&node);
+            let budget = hosting.map_or(u64::MAX, |hosting| hosting.state_budget.total_bytes);
+            Host {
+                health,
+                zone: hosting.and_then(|hosting| hosting.zone.clone()),
+                budget_bytes: budget.saturating_sub(metadata_bytes),
+                disk_bytes: hosting.and_then(|h| h.spare_disk_bytes).unwrap_or(u64::MAX),
+            }
+        };
+        (shards, cluster.iter().map(|node| (*node, host(*node))).collect())
+    }
+
+    /// None if a node answers and can store entries.
+    fn failure_of(&self, node: NodeId) -> Option<Health> {
+        if self.is_alive(node) && self.can_store(node) {
+            return None;
+        }
+        let worked_at = lock(&self.peers).get(&node).map_or(0, |peer| peer.worked_at);
+        let is_lost = node != self.config.node && self.is_long_ago(worked_at);
+        Some(if is_lost { Health::Lost } else { Health::Failing })
+    }
+
+    /// Below feature level 9, a node only has to answer.
+    fn reachable_hosts(&self, cluster: &Nodes) -> Hosts {
+        let is_reachable = |node: &NodeId| {
+            let answered = lock(&self.peers).get(node).map_or(0, |peer| peer.at);
+            *node == self.config.node || !self.is_long_ago(answered)
+        };
+        let reachable: Nodes = cluster.iter().copied().filter(is_reachable).collect();
+        let nodes = if reachable.len() < VOTERS { cluster } else { &reachable };
+        nodes.iter().map(|node| (*node, Host::default())).collect()
+    }
+
+    /// This node knows nothing about the time before its start.
+    fn is_long_ago(&self, at: Millis) -> bool {
+        self.now() >= at.max(self.started) + LOST_MS
+    }
+}
