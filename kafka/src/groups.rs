@@ -7,6 +7,7 @@
 //! arrives, see [`Heartbeats`].
 
 mod admin;
+mod batches;
 mod classic;
 mod configs;
 mod consumer;

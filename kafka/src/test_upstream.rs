@@ -50,6 +50,8 @@ pub struct FakeUpstream {
     pub produced: Mutex<Vec<Vec<u8>>>,
     /// How many connections were opened.
     pub connections: AtomicUsize,
+    /// How many requests it has answered.
+    pub requests: AtomicUsize,
     /// The APIs and versions of an older Kafka. Requests that are not in [`messages`] are answered
     /// with their own content. Empty: those of [`versions`].
     pub offered: Mutex<Vec<(i16, i16, i16)>>,
@@ -167,6 +169,20 @@ impl FakeUpstream {
         }
     }
 
+    /// This broker coordinates every group.
+    fn find(&self, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
+        let (host, port) = (String::from("127.0.0.1"), self.port.into());
+        let found = |key| FindCoordinatorResponseCoordinator {
+            key,
+            node_id: 1,
+            host: host.clone(),
+            port,
+            ..Default::default()
+        };
+        let coordinators = request.coordinator_keys.into_iter().map(found).collect();
+        FindCoordinatorResponse { node_id: 1, host, port, coordinators, ..Default::default() }
+    }
+
     /// The response, or `None` to close the connection.
     fn respond(
         &self,
@@ -179,16 +195,12 @@ impl FakeUpstream {
         let code = |name: &str| {
             if name == SECRET_GROUP { GROUP_AUTHORIZATION_FAILED } else { UNKNOWN_MEMBER_ID }
         };
+        self.requests.fetch_add(1, Relaxed);
         Ok(Some(match key {
             api::API_VERSIONS => encode(versions(&self.offered.lock().expect("no panic")), version),
             api::METADATA => encode(self.metadata(&Message::decode(body, version)?), version),
             api::FETCH => encode(records(FetchRequest::decode(body, version)?.max_bytes), version),
-            api::FIND_COORDINATOR => {
-                let (host, port) = ("127.0.0.1".into(), self.port.into());
-                let response =
-                    FindCoordinatorResponse { node_id: 1, host, port, ..Default::default() };
-                encode(response, version)
-            }
+            api::FIND_COORDINATOR => encode(self.find(Message::decode(body, version)?), version),
             api::JOIN_GROUP => encode(group.join(&Message::decode(body, version)?), version),
             api::SYNC_GROUP => encode(SyncGroupResponse::default(), version),
             api::LEAVE_GROUP => {
@@ -212,7 +224,7 @@ impl FakeUpstream {
             api::END_TXN => encode(EndTxnResponse::default(), version),
             api::DESCRIBE_GROUPS => {
                 let asked = DescribeGroupsRequest::decode(body, version)?.groups;
-                encode(group.describe(asked.first().map_or("", |name| name)), version)
+                encode(group.describe(&asked), version)
             }
             api::OFFSET_COMMIT => {
                 let request = OffsetCommitRequest::decode(body, version)?;

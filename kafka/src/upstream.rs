@@ -9,6 +9,7 @@ mod follow;
 mod missing_topics;
 mod offsets;
 mod pace;
+mod reach;
 mod stored;
 mod topics;
 pub mod warnings;

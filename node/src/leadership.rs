@@ -90,6 +90,8 @@ impl View {
             let least = self.fitness(current, group).max(Fitness::Poor);
             let mut targets = facts.voters.clone();
             targets.retain(|n| self.fitness(*n, group) >= least && self.may_campaign(*n, group));
+            // It would hand the shard back.
+            targets.retain(|node| !self.lacks_upstream(*node));
             if current == leader && !may_move(group) {
                 targets.clear();
             }

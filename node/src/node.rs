@@ -211,6 +211,17 @@ impl Node {
         *lock(&self.0.problems) = problems;
     }
 
+    /// Notes that a broker of the upstream has just answered this node.
+    pub fn note_upstream_answer(&self) {
+        lock(&self.0.work).record_upstream(true, self.0.now());
+    }
+
+    /// Notes that no broker has answered within this time.
+    pub fn note_upstream_silence(&self, time: Duration) {
+        let began = self.0.now().saturating_sub(time.as_millis() as u64);
+        lock(&self.0.work).record_upstream(false, began);
+    }
+
     /// The periods in which the group's shard had no quorum, since this node started.
     pub fn outages(&self, group: &GroupId) -> Vec<Outage> {
         self.0.outages(self.0.raft_group_of(group))

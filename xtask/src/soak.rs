@@ -79,6 +79,15 @@ const PARTS: &[Part] = &[
         what: "moving Kafka Connect, rolling back, and Kafka's tools",
         run: || with_kafka_clients("procedures"),
     },
+    Part {
+        name: "gateway",
+        what: "consumers stop together, 1,000 groups, a node without Kafka",
+        run: || {
+            ["shutdowns", "many-groups", "upstream-cuts"]
+                .into_iter()
+                .try_for_each(with_kafka_clients)
+        },
+    },
     Part { name: "timing", what: "no Kafka client is slower through Baton", run: timing },
     Part { name: "answers", what: "edge cases of group requests, as in Kafka", run: answers },
     Part { name: "lag", what: "lag as in kafka-consumer-groups, and its failures", run: lag },

@@ -128,7 +128,7 @@ pub struct NodeView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sickness: Option<String>,
     /// The same for programs: `slow_disk`, `hanging_disk`, `slow_link`, `flapping_link`,
-    /// `cannot_commit`, `behind` or `no_meta_leader`. Later versions may add codes.
+    /// `cannot_commit`, `behind`, `no_meta_leader` or `no_upstream`. Later versions may add codes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sickness_code: Option<String>,
     /// Which of the node's data differs from that of other nodes; absent if none does.

@@ -67,7 +67,7 @@ fields! {
     JoinGroup: member instance_id session_timeout_ms rebalance_timeout_ms protocol_type protocols
         version random / skip client_id client_host reason expected;
     SyncGroup: member instance_id generation protocol_type protocol assignments;
-    ClassicHeartbeat: member instance_id generation;
+    ClassicHeartbeat: member instance_id generation ignores_leaves;
     Leaver: member instance_id / skip reason;
     GenerationCommit: member instance_id generation offsets;
 }

@@ -73,6 +73,10 @@ impl Network {
             _ => Err(io::Error::last_os_error()),
         }
     }
+    /// Gives the hub the address of `n` too, so that one of its services can be disconnected alone.
+    pub fn add_hub_address(&self, n: usize) -> io::Result<()> {
+        ip(&format!("-n {} addr add {}/24 dev br0", self.name(HUB), address(n)))
+    }
     /// Drops all packets from `from` to `to`, but not in the other direction.
     pub fn disconnect(&self, from: usize, to: usize) -> io::Result<()> {
         ip(&format!("-n {} route replace blackhole {}/32", self.name(from), address(to)))

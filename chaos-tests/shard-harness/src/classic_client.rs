@@ -117,6 +117,7 @@ impl ClassicClient {
             member: self.id.clone(),
             instance_id: self.instance.clone(),
             generation: self.generation,
+            ignores_leaves: false,
         }))
     }
     pub fn leave(&self) -> Command {

@@ -95,6 +95,11 @@ impl Baton {
         &self.cluster.http
     }
 
+    /// The response to `GET /v1/cluster`.
+    pub fn cluster(&self) -> serde_json::Value {
+        self.cluster.ask("GET", "/v1/cluster", "")
+    }
+
     /// Kills each node in turn, and starts it again after `while_down`.
     pub fn kill_each_node(&mut self, mut while_down: impl FnMut()) {
         for node in 1..=self.cluster.hosts.len() {

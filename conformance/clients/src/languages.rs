@@ -185,6 +185,34 @@ impl Client {
         command.arg(self.name);
         Ok(command)
     }
+
+    /// Installs the client, and returns the command that runs consumers with its default settings.
+    pub fn consumers_host(&self) -> Result<Command> {
+        let mut command = match self.language {
+            Language::Python => comparison("consumers.py")?,
+            Language::Java => {
+                let jars = kafka::streams_jars()?.join("*");
+                let class = compile_with_streams(&comparisons(), "Consumers")?;
+                kafka::java(&[&jars, &class], "Consumers")
+            }
+            Language::Go => Command::new(build_go("go-consumers", &comparisons(), &GO_CONSUMERS)?),
+            Language::JavaStreams | Language::JavaScript => bail!("{} has no host", self.name),
+        };
+        command.arg(self.name);
+        Ok(command)
+    }
+}
+
+fn comparisons() -> PathBuf {
+    sources().with_file_name("comparisons")
+}
+
+/// The command that runs a script in `comparisons/`.
+pub fn comparison(script: &str) -> Result<Command> {
+    let mut command = Command::new(python()?);
+    command.args(["-B", "-u"]).arg(comparisons().join(script));
+    command.env("PYTHONPATH", sources().with_file_name("answers"));
+    Ok(command)
 }
 
 /// The command that runs the groups of a churn run.
@@ -280,6 +308,7 @@ pub fn go_module(client: &str) -> String {
 }
 
 const GO_MEMBER_FILES: [&str; 3] = ["member.go", "kafka_go.go", "transactions.go"];
+const GO_CONSUMERS: [&str; 1] = ["consumers.go"];
 
 fn go_program() -> Result<PathBuf> {
     build_go("go", &sources(), &GO_MEMBER_FILES)
@@ -287,7 +316,8 @@ fn go_program() -> Result<PathBuf> {
 
 /// Lints the Go members, which have no module in the repository.
 pub fn vet_go() -> Result<()> {
-    go_module_with("go-vet", &sources(), &GO_MEMBER_FILES, &["vet", "."]).map(drop)
+    go_module_with("go-vet", &sources(), &GO_MEMBER_FILES, &["vet", "."])?;
+    go_module_with("go-vet-consumers", &comparisons(), &GO_CONSUMERS, &["vet", "."]).map(drop)
 }
 
 fn build_go(name: &str, folder: &Path, files: &[&str]) -> Result<PathBuf> {

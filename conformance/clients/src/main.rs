@@ -2,9 +2,10 @@
 
 use anyhow::{Context, Result, bail};
 use baton_kafka_clients::{
-    churn, clients, disconnects, held,
+    churn, clients, comparisons, disconnects, held,
     kafka::{self, Kafka},
-    lag, languages, locks, lost_node, procedures, rebalances, streams, suites, timing, versions,
+    lag, languages, locks, lost_node, procedures, rebalances, streams, suites, timing,
+    upstream_cuts, versions,
 };
 use baton_testkit::reserve_ports;
 use clap::Parser;
@@ -81,6 +82,18 @@ Follows docs/kafka/migrate.md, and runs kafka-consumer-groups beside HTTP worker
 
 Runs clients that have to log in again, or give up, while their heartbeats are held.
 
+       cargo run -p baton-kafka-clients -- shutdowns [--client NAME] [--port PORT]
+
+Stops consumers together, and compares how many last commits are lost with Kafka and with Baton.
+
+       cargo run -p baton-kafka-clients -- many-groups [--port PORT]
+
+Sends 1,000 groups in every request that takes a list of groups.
+
+       cargo run -p baton-kafka-clients -- upstream-cuts
+
+Cuts each node in turn off from Kafka, in network namespaces.
+
        cargo run -p baton-kafka-clients -- vet
 
 Runs `go vet` on the Go members.";
@@ -122,6 +135,14 @@ fn main() -> Result<()> {
             suites::run(&options.client, options.port)
         }
         Some((command, rest)) if command == "lost-node" => lost_node::run(&client_options(rest)?),
+        Some((command, rest)) if command == "shutdowns" => {
+            let options = client_options(rest)?;
+            comparisons::shutdowns(&options.client, options.port)
+        }
+        Some((command, rest)) if command == "many-groups" => {
+            comparisons::many_groups(client_options(rest)?.port)
+        }
+        Some((command, [])) if command == "upstream-cuts" => upstream_cuts::run(),
         Some((command, [])) if command == "procedures" => procedures::run(),
         Some((command, [])) if command == "held" => held::run(reserve_ports(3).start),
         Some((command, [])) if command == "vet" => languages::vet_go(),

@@ -62,6 +62,9 @@ pub struct ClassicHeartbeat {
     pub member: MemberId,
     pub instance_id: Option<InstanceId>,
     pub generation: i32,
+    /// As a long poll, it does not end because other members leave. Long polls are not forwarded.
+    #[serde(skip)]
+    pub ignores_leaves: bool,
 }
 
 /// One member of a LeaveGroup request.

@@ -24,6 +24,8 @@ pub(super) struct LeaderGroup {
     /// Members whose clients have sent another request before their heartbeat was decided, so that
     /// it must not become a long poll.
     pub(super) released: BTreeSet<MemberId>,
+    /// A member has left the classic group's generation, and no new one has joined.
+    pub(super) is_shrinking: bool,
     pub(super) contacts: Contacts,
     pub(super) last_heard: LastHeard,
     /// When the target was last computed.
@@ -61,6 +63,7 @@ impl LeaderGroup {
         long_polls: BTreeMap::new(),
         answered_polls: BTreeMap::new(),
         released: BTreeSet::new(),
+        is_shrinking: false,
         contacts: Contacts::NEW,
         last_heard: LastHeard::NEW,
         assigned_at: None,

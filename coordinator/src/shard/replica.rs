@@ -79,6 +79,7 @@ impl Shard {
             let group = self.state.groups.get(&b.group);
             if let Some(g) = group {
                 l.group_mut(&b.group).burst.replay(&b.records, g);
+                l.group_mut(&b.group).follow_leaves(&b.records, g);
             }
             let members = if b.records.contains(&Record::Repaired) {
                 group.map(|g| g.members.keys().cloned().collect()).unwrap_or_default()

@@ -251,6 +251,7 @@ fn form_with(
         member: member.clone(),
         instance_id: instance_id.map(Into::into),
         generation,
+        ignores_leaves: false,
     }));
     let completing = send(w, heartbeat.clone(), WAIT_MS);
     assert!(!is_waiting(w, completing), "the member has to sync");
@@ -290,6 +291,67 @@ fn a_classic_member_waits_while_its_group_is_stable() {
     assert_eq!(classic_code(&w, waits), ClassicCode::RebalanceInProgress);
     let preparing = send(&mut w, heartbeat, WAIT_MS);
     assert!(!is_waiting(&w, preparing), "the member has to join again");
+}
+
+/// Forms a stable group of four classic members, and returns their heartbeats.
+fn form_group_of_four(w: &mut ShardHarness) -> Vec<ClassicHeartbeat> {
+    let joins: Vec<Ticket> = (1..=4).map(|n| send(w, classic_join(n, None), 0)).collect();
+    w.advance(10_000);
+    let joined = |ticket: &Ticket| match response(w, *ticket) {
+        Some(Ok(Response::Classic(ClassicResponse::Joined(joined)))) => joined.clone(),
+        other => panic!("{other:?}"),
+    };
+    let all: Vec<_> = joins.iter().map(joined).collect();
+    let (member, generation) = (all[0].assigning_member.clone(), all[0].generation);
+    let assignments = all.iter().map(|j| (j.member.clone(), vec![1].into())).collect();
+    let sync = SyncGroup { member, generation, assignments, ..SyncGroup::default() };
+    send(w, Command::Classic(ClassicCommand::Sync(sync)), 0);
+    let heartbeat = |member| ClassicHeartbeat { member, generation, ..Default::default() };
+    all.into_iter().map(|joined| heartbeat(joined.member)).collect()
+}
+
+#[test]
+fn a_heartbeat_that_ignores_leaves_ends_only_for_a_new_member_or_its_own_removal() {
+    let classic = Command::Classic;
+    let leave = |h: &ClassicHeartbeat| {
+        let leaver = Leaver { member: h.member.clone(), ..Leaver::default() };
+        classic(ClassicCommand::Leave(vec![leaver]))
+    };
+    for then in ["time passes", "a member joins again", "a new member joins", "it is removed"] {
+        let mut w = ShardHarness::new(&[("t", 2)]);
+        let members = form_group_of_four(&mut w);
+        let patient = ClassicHeartbeat { ignores_leaves: true, ..members[0].clone() };
+        let waits = send(&mut w, classic(ClassicCommand::Heartbeat(patient.clone())), WAIT_MS);
+        let other = send(&mut w, classic(ClassicCommand::Heartbeat(members[1].clone())), WAIT_MS);
+        send(&mut w, leave(&members[3]), 0);
+        assert_eq!(classic_code(&w, other), ClassicCode::RebalanceInProgress);
+        assert!(is_waiting(&w, waits));
+        match then {
+            "a new member joins" => {
+                send(&mut w, classic_join(5, None), 0);
+                assert_eq!(classic_code(&w, waits), ClassicCode::RebalanceInProgress);
+                continue;
+            }
+            "it is removed" => {
+                send(&mut w, leave(&patient), 0);
+                assert_eq!(classic_code(&w, waits), ClassicCode::UnknownMemberId);
+                continue;
+            }
+            "a member joins again" => {
+                let Command::Classic(ClassicCommand::Join(mut join)) = classic_join(2, None) else {
+                    unreachable!()
+                };
+                (join.member, join.session_timeout_ms) = (members[1].member.clone(), 11_000);
+                send(&mut w, classic(ClassicCommand::Join(join)), 0);
+                assert!(is_waiting(&w, waits));
+            }
+            _ => {}
+        }
+        w.advance(WAIT_MS);
+        assert!(matches!(response(&w, waits), Some(Ok(_))), "{then}");
+        let next = send(&mut w, classic(ClassicCommand::Heartbeat(patient)), WAIT_MS);
+        assert_eq!(classic_code(&w, next), ClassicCode::RebalanceInProgress);
+    }
 }
 
 #[test]

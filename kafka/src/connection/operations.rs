@@ -32,8 +32,12 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
                     return Ok(response);
                 }
                 let mut described = <$response>::decode(&response, version)?;
-                for group in described.groups.iter_mut().filter(|g| g.error_code == NONE) {
-                    group.authorized_operations = self.operations(&group.group_id).await?;
+                let mut found: Vec<_> =
+                    described.groups.iter_mut().filter(|g| g.error_code == NONE).collect();
+                let names = found.iter().map(|g| g.group_id.clone()).collect();
+                let operations = self.operations(names).await?;
+                for (group, operations) in found.iter_mut().zip(operations) {
+                    group.authorized_operations = operations;
                 }
                 Ok(encode(&described, version))
             }};
@@ -53,13 +57,18 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         }
     }
 
-    async fn operations(&mut self, group: &str) -> Result<i32, ConnectionError> {
-        let needed = OPERATIONS.iter().map(|(right, ..)| (*right, group.into())).collect();
+    async fn operations(&mut self, groups: Vec<String>) -> Result<Vec<i32>, ConnectionError> {
+        let rights = |group: &String| OPERATIONS.map(|(right, ..)| (right, group.clone()));
+        let needed = groups.iter().flat_map(rights).collect();
         let refused = self.refused(needed).await?;
         // Groups have settings since Kafka 4.0, which also introduced this version.
         let upstream = self.session.gateway.upstream();
         let has_settings = supports::<ConsumerGroupDescribeRequest>(upstream.versions(None), 1);
-        let allowed = OPERATIONS.iter().filter(|(right, ..)| refused.keys().all(|r| r.0 != *right));
-        Ok(allowed.map(|(_, own, settings)| own | if has_settings { *settings } else { 0 }).sum())
+        let operations = |group: &String| {
+            let allowed =
+                OPERATIONS.iter().filter(|o| !refused.contains_key(&(o.0, group.clone())));
+            allowed.map(|(_, own, settings)| own | if has_settings { *settings } else { 0 }).sum()
+        };
+        Ok(groups.iter().map(operations).collect())
     }
 }

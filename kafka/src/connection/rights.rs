@@ -290,9 +290,10 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         if !topics.is_empty() && self.session.gateway.upstream().is_reachable() {
             self.ask_for_topics(topics).await?;
         }
-        for (right, name) in unknown {
-            if !matches!(right, Right::Describe | Right::ReadTopic | Right::DescribeTopic) {
-                let code = self.ask_for(right, name.clone()).await?;
+        for right in [Right::Read, Right::Delete, Right::WriteTransaction] {
+            let names = names(right);
+            let codes = self.ask_for(right, names.clone()).await?;
+            for (name, code) in names.into_iter().zip(codes) {
                 self.rights.insert((right, name), (Instant::now(), code));
             }
         }
@@ -336,27 +337,31 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         Ok(())
     }
 
-    /// The error code of a request that needs the right, but has no effect.
-    async fn ask_for(&mut self, right: Right, name: String) -> Result<i16, ConnectionError> {
+    /// For each name, the error code of a request that needs the right, but has no effect.
+    async fn ask_for(
+        &mut self,
+        right: Right,
+        names: Vec<String>,
+    ) -> Result<Vec<i16>, ConnectionError> {
+        macro_rules! codes {
+            ($build:expr, $version:expr) => {{
+                let requests: Vec<_> = names.into_iter().map($build).collect();
+                self.ask_all(&requests, $version).await?.iter().map(|r| r.error_code).collect()
+            }};
+        }
+        let delete_nothing = |group_id| OffsetDeleteRequest { group_id, ..Default::default() };
+        let end_nothing = |transactional_id| EndTxnRequest {
+            transactional_id,
+            producer_id: -1,
+            producer_epoch: -1,
+            ..Default::default()
+        };
+        let heartbeat =
+            |group_id| HeartbeatRequest { group_id, generation_id: -1, ..Default::default() };
         Ok(match right {
-            Right::Delete => {
-                let nothing = OffsetDeleteRequest { group_id: name, ..Default::default() };
-                self.ask(&nothing, 0).await?.error_code
-            }
-            Right::WriteTransaction => {
-                let end = EndTxnRequest {
-                    transactional_id: name,
-                    producer_id: -1,
-                    producer_epoch: -1,
-                    ..Default::default()
-                };
-                self.ask(&end, 3).await?.error_code
-            }
-            _ => {
-                let heartbeat =
-                    HeartbeatRequest { group_id: name, generation_id: -1, ..Default::default() };
-                self.ask(&heartbeat, 3).await?.error_code
-            }
+            Right::Delete => codes!(delete_nothing, 0),
+            Right::WriteTransaction => codes!(end_nothing, 3),
+            _ => codes!(heartbeat, 3),
         })
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     frames::{ConnectionError, with_length},
     upstream::decode_response,
 };
-use std::io::ErrorKind;
+use std::{io::ErrorKind, slice};
 use tokio::{
     io::{AsyncRead, AsyncWriteExt},
     sync::oneshot,
@@ -22,20 +22,38 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         request: &Q,
         version: i16,
     ) -> Result<Q::Response, ConnectionError> {
-        self.open_upstream().await?;
-        let (sender, response) = oneshot::channel();
-        self.push(Pending::Own(sender)).await?;
-        let client_id = Some("baton".into());
-        let header = RequestHeader { key: Q::KEY, version, correlation_id: 0, client_id };
-        let frame = with_length(|out| {
-            header.write(Q::FIRST_FLEXIBLE, out);
-            request.encode(version, out);
-        });
-        let upstream = self.upstream.as_mut().ok_or(ErrorKind::NotConnected)?;
-        upstream.write_all(&frame).await?;
-        upstream.flush().await?;
-        let frame = response.await.map_err(|_| ErrorKind::ConnectionAborted)?;
-        decode_response::<Q>(&frame, version, 0)
+        let mut responses = self.ask_all(slice::from_ref(request), version).await?;
+        Ok(responses.pop().ok_or(ErrorKind::ConnectionAborted)?)
+    }
+
+    /// The same for several requests, which do not wait for each other's responses.
+    pub(super) async fn ask_all<Q: Request>(
+        &mut self,
+        requests: &[Q],
+        version: i16,
+    ) -> Result<Vec<Q::Response>, ConnectionError> {
+        let mut frames = Vec::new();
+        for request in requests {
+            self.open_upstream().await?;
+            let (sender, frame) = oneshot::channel();
+            self.push(Pending::Own(sender)).await?;
+            frames.push(frame);
+            let client_id = Some("baton".into());
+            let header = RequestHeader { key: Q::KEY, version, correlation_id: 0, client_id };
+            let frame = with_length(|out| {
+                header.write(Q::FIRST_FLEXIBLE, out);
+                request.encode(version, out);
+            });
+            let upstream = self.upstream.as_mut().ok_or(ErrorKind::NotConnected)?;
+            upstream.write_all(&frame).await?;
+            upstream.flush().await?;
+        }
+        let mut responses = Vec::new();
+        for frame in frames {
+            let frame = frame.await.map_err(|_| ErrorKind::ConnectionAborted)?;
+            responses.push(decode_response::<Q>(&frame, version, 0)?);
+        }
+        Ok(responses)
     }
 
     /// The groups that the broker of this listener coordinates, among them those that Baton has

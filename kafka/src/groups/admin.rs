@@ -1,7 +1,9 @@
 //! ListGroups and DeleteGroups.
 
 use super::{
+    batches::concurrently,
     describe::is_unknown,
+    read_sizes::distinct,
     service::{Caller, NodeGroups, error_code},
 };
 use crate::{
@@ -17,6 +19,7 @@ use baton_coordinator::{
     types::streams::STREAMS_PROTOCOL_TYPE,
 };
 use baton_node::GroupInfo;
+use futures_util::StreamExt;
 use std::collections::BTreeSet;
 
 impl NodeGroups {
@@ -55,18 +58,15 @@ impl NodeGroups {
         caller: &Caller,
         request: DeleteGroupsRequest,
     ) -> DeleteGroupsResponse {
-        let mut results = Vec::new();
-        let mut seen = BTreeSet::new();
-        for group_id in request.groups_names.into_iter().filter(|id| seen.insert(id.clone())) {
-            if let Err(e) = caller.check(&group_id) {
-                let (error_code, error_message) = (e.code(), Some(e.to_string()));
-                results.push(Deleted { group_id, error_code, error_message });
-                continue;
-            }
-            let (error_code, error_message) = self.delete_group(&group_id).await;
+        let delete = |group_id: String| async move {
+            let (error_code, error_message) = match caller.check(&group_id) {
+                Ok(()) => self.delete_group(&group_id).await,
+                Err(e) => (e.code(), Some(e.to_string())),
+            };
             let error_message = error_message.filter(|_| error_code != NONE);
-            results.push(Deleted { group_id, error_code, error_message });
-        }
+            Deleted { group_id, error_code, error_message }
+        };
+        let results = concurrently(distinct(request.groups_names), delete).collect().await;
         DeleteGroupsResponse { results, ..Default::default() }
     }
 

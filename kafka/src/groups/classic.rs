@@ -139,6 +139,7 @@ impl NodeGroups {
             member,
             instance_id: caller.instance(request.group_instance_id),
             generation: request.generation_id,
+            ignores_leaves: caller.heartbeats.may_lose_last_commit(),
         };
         let result = self.classic_heartbeat(caller, &request.group_id, heartbeat).await;
         let error_code = result.map_or_else(|e| error_code(&e), |_| NONE);

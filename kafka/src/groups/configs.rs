@@ -1,14 +1,18 @@
 //! The settings of groups: DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and
 //! ListConfigResources.
 
-use super::service::{Caller, NodeGroups};
+use super::{
+    batches::concurrently,
+    service::{Caller, NodeGroups},
+};
 use crate::{codec::messages::*, error_codes::*};
 use baton_coordinator::types::{
     config::{GroupConfig, Setting},
     topics::{MetaCommand, MetaError},
 };
 use baton_node::MetaRequestError;
-use std::collections::BTreeMap;
+use futures_util::{StreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The resource type of groups.
 pub const GROUP: i8 = 32;
@@ -84,24 +88,26 @@ impl NodeGroups {
         caller: &Caller,
         request: IncrementalAlterConfigsRequest,
     ) -> IncrementalAlterConfigsResponse {
-        let mut responses = Vec::new();
-        for r in request.resources {
+        let changes = request.resources.iter().map(|r| {
             let settings = r.configs.iter().map(|c| match c.config_operation {
                 SET => self.new_value(&c.name, c.value.as_deref()),
                 DELETE => self.setting(&c.name, None),
                 _ => Err((INVALID_REQUEST, format!("{} is not a list", c.name))),
             });
-            let (error_code, error_message) = self
-                .alter_group(caller, &r.resource_name, settings.collect(), request.validate_only)
-                .await;
-            responses.push(IncrementalAlterConfigsResponseAlterConfigsResourceResponse {
+            (r.resource_name.clone(), settings.collect())
+        });
+        let changes = changes.collect();
+        let results = self.alter_groups(caller, changes, request.validate_only).await;
+        let answered = request.resources.into_iter().zip(results);
+        let responses = answered.map(|(r, (error_code, error_message))| {
+            IncrementalAlterConfigsResponseAlterConfigsResourceResponse {
                 error_code,
                 error_message,
                 resource_type: r.resource_type,
                 resource_name: r.resource_name,
-            });
-        }
-        IncrementalAlterConfigsResponse { responses, ..Default::default() }
+            }
+        });
+        IncrementalAlterConfigsResponse { responses: responses.collect(), ..Default::default() }
     }
 
     /// Changes the named settings, and resets all others.
@@ -110,26 +116,41 @@ impl NodeGroups {
         caller: &Caller,
         request: AlterConfigsRequest,
     ) -> AlterConfigsResponse {
-        let mut responses = Vec::new();
-        for r in request.resources {
+        let changes = request.resources.iter().map(|r| {
             let others = self.settings().map(|s| Ok((s, None)));
             let named = r.configs.iter().map(|c| self.new_value(&c.name, c.value.as_deref()));
-            let (error_code, error_message) = self
-                .alter_group(
-                    caller,
-                    &r.resource_name,
-                    others.chain(named).collect(),
-                    request.validate_only,
-                )
-                .await;
-            responses.push(AlterConfigsResponseAlterConfigsResourceResponse {
+            (r.resource_name.clone(), others.chain(named).collect())
+        });
+        let changes = changes.collect();
+        let results = self.alter_groups(caller, changes, request.validate_only).await;
+        let answered = request.resources.into_iter().zip(results);
+        let responses = answered.map(|(r, (error_code, error_message))| {
+            AlterConfigsResponseAlterConfigsResourceResponse {
                 error_code,
                 error_message,
                 resource_type: r.resource_type,
                 resource_name: r.resource_name,
-            });
+            }
+        });
+        AlterConfigsResponse { responses: responses.collect(), ..Default::default() }
+    }
+
+    /// Changes the groups concurrently, unless one is named twice: its later change must win.
+    async fn alter_groups(
+        &self,
+        caller: &Caller,
+        changes: Vec<(String, Result<Settings, Refused>)>,
+        validate_only: bool,
+    ) -> Vec<(i16, Option<String>)> {
+        let groups: BTreeSet<&String> = changes.iter().map(|(group, _)| group).collect();
+        let has_repeats = groups.len() < changes.len();
+        let alter = |(group, settings): (String, _)| async move {
+            self.alter_group(caller, &group, settings, validate_only).await
+        };
+        match has_repeats {
+            true => stream::iter(changes).then(alter).collect().await,
+            false => concurrently(changes, alter).collect().await,
         }
-        AlterConfigsResponse { responses, ..Default::default() }
     }
 
     async fn alter_group(

@@ -4,8 +4,9 @@
 //! protocol as dead, and so do tools that know only this request.
 
 use super::{
+    batches::{Batch, concurrently},
     http_workers::keep_upstream_topics,
-    lane::{Coordinator, LaneError},
+    lane::Coordinator,
     member_ids::client_instance,
     read_sizes::distinct,
     service::{Caller, NodeGroups, UNEXPECTED, error_code},
@@ -35,6 +36,7 @@ use baton_coordinator::{
     },
 };
 use baton_node::RequestError;
+use futures_util::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first version of DescribeGroups with an error for unknown groups (KIP-1043).
@@ -66,35 +68,28 @@ impl NodeGroups {
         caller: &Caller,
         request: ConsumerGroupDescribeRequest,
     ) -> ConsumerGroupDescribeResponse {
-        let mut groups = Vec::new();
-        for group_id in distinct(request.group_ids) {
-            let view = match self.view(caller, &group_id).await {
+        let describe = |group_id: String| async move {
+            let described = match self.view(caller, &group_id).await {
                 _ if group_id.is_empty() => Err((INVALID_GROUP_ID, "the group id is empty".into())),
-                Ok(view) if view.classic.is_none() => Ok(view),
+                Ok(view) if view.classic.is_none() => {
+                    Ok(consumer_group(view, &self.node.metadata()))
+                }
                 Ok(_) => {
                     Err((GROUP_ID_NOT_FOUND, format!("group {group_id} uses the classic protocol")))
                 }
                 Err(e) => Err(e),
             };
-            groups.push(match view {
-                Ok(view) => consumer_group(view, &self.node.metadata()),
-                Err(error) => {
-                    let upstream = match error.0 == GROUP_ID_NOT_FOUND {
-                        true => self.upstream_consumer_group(&group_id).await,
-                        false => Ok(None),
-                    };
-                    upstream.transpose().unwrap_or(Err(error)).unwrap_or_else(
-                        |(error_code, message)| ConsumerGroup {
-                            error_code,
-                            error_message: Some(message),
-                            group_id,
-                            ..Default::default()
-                        },
-                    )
-                }
-            });
-        }
-        ConsumerGroupDescribeResponse { groups, ..Default::default() }
+            (group_id, described)
+        };
+        let own: Vec<_> = concurrently(distinct(request.group_ids), describe).collect().await;
+        let mut upstream = self.upstream_consumer_groups(&not_found(&own)).await;
+        let groups = own.into_iter().map(|(group_id, own)| {
+            upstream.remove(&group_id).unwrap_or(own).unwrap_or_else(|(error_code, message)| {
+                let error_message = Some(message);
+                ConsumerGroup { error_code, error_message, group_id, ..Default::default() }
+            })
+        });
+        ConsumerGroupDescribeResponse { groups: groups.collect(), ..Default::default() }
     }
 
     pub(super) async fn describe_groups(
@@ -102,72 +97,86 @@ impl NodeGroups {
         caller: &Caller,
         request: DescribeGroupsRequest,
     ) -> DescribeGroupsResponse {
-        let mut groups = Vec::new();
-        for group_id in distinct(request.groups) {
-            groups.push(match self.view(caller, &group_id).await {
-                Ok(view) => describe(view),
-                Err(error) => {
-                    let upstream = match error.0 == GROUP_ID_NOT_FOUND {
-                        true => self.upstream_group(&group_id).await,
-                        false => Ok(None),
-                    };
-                    upstream.transpose().unwrap_or(Err(error)).unwrap_or_else(|(code, message)| {
-                        let has_error =
-                            code != GROUP_ID_NOT_FOUND || caller.version >= ERROR_FOR_UNKNOWN;
-                        ClassicDescription {
-                            error_code: if has_error { code } else { NONE },
-                            error_message: has_error.then_some(message),
-                            group_id,
-                            group_state: "Dead".into(),
-                            ..Default::default()
-                        }
-                    })
+        let describe = |group_id: String| async move {
+            let described = self.view(caller, &group_id).await.map(describe);
+            (group_id, described)
+        };
+        let own: Vec<_> = concurrently(distinct(request.groups), describe).collect().await;
+        let mut upstream = self.upstream_groups(&not_found(&own)).await;
+        let groups = own.into_iter().map(|(group_id, own)| {
+            upstream.remove(&group_id).unwrap_or(own).unwrap_or_else(|(code, message)| {
+                let has_error = code != GROUP_ID_NOT_FOUND || caller.version >= ERROR_FOR_UNKNOWN;
+                ClassicDescription {
+                    error_code: if has_error { code } else { NONE },
+                    error_message: has_error.then_some(message),
+                    group_id,
+                    group_state: "Dead".into(),
+                    ..Default::default()
                 }
-            });
-        }
-        DescribeGroupsResponse { groups, ..Default::default() }
+            })
+        });
+        DescribeGroupsResponse { groups: groups.collect(), ..Default::default() }
     }
 }
+
+/// The groups that only the upstream can have.
+fn not_found<T>(described: &[(String, Result<T, Refused>)]) -> Vec<String> {
+    let unknown = described.iter().filter(|(_, own)| matches!(own, Err((GROUP_ID_NOT_FOUND, _))));
+    unknown.map(|(group, _)| group.clone()).collect()
+}
+
+/// What the upstream says about groups. Those that it does not have are absent.
+type Described<T> = BTreeMap<String, Result<T, Refused>>;
 
 /// Groups that had no members at Baton yet.
 impl NodeGroups {
-    /// The description of a classic group by the upstream, without Baton's lock. `None`: there is
-    /// no such group.
-    async fn upstream_group(&self, group: &str) -> Result<Option<ClassicDescription>, Refused> {
-        let describe = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
-        let answer = self.lanes.ask_upstream(group, &describe, 5..=5).await.map_err(unanswered)?;
-        let Some(mut group) = answer.and_then(|mut a| a.groups.pop()) else { return Ok(None) };
+    /// Describes classic groups, without Baton's lock.
+    async fn upstream_groups(&self, groups: &[String]) -> Described<ClassicDescription> {
+        let build = |groups| DescribeGroupsRequest { groups, ..Default::default() };
+        let batches = self.lanes.ask_coordinators(groups, 5..=5, build).await;
         let is_lock =
             |m: &DescribedMember| m.group_instance_id.as_deref() == Some(self.lanes.lock_name());
-        if group.members.iter().any(is_lock) {
-            (group.members, group.group_state) = (Vec::new(), "Empty".into());
+        let entry = |mut group: ClassicDescription| {
+            if group.members.iter().any(is_lock) {
+                (group.members, group.group_state) = (Vec::new(), "Empty".into());
+            }
+            let is_dead = group.error_code == NONE && group.group_state == "Dead";
+            let code = if is_dead { GROUP_ID_NOT_FOUND } else { group.error_code };
+            (group.group_id.clone(), code, group)
+        };
+        by_group(batches, |response| response.groups.into_iter().map(entry))
+    }
+
+    async fn upstream_consumer_groups(&self, groups: &[String]) -> Described<ConsumerGroup> {
+        let build = |group_ids| ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
+        let batches = self.lanes.ask_coordinators(groups, 0..=1, build).await;
+        let entry = |group: ConsumerGroup| (group.group_id.clone(), group.error_code, group);
+        by_group(batches, |response| response.groups.into_iter().map(entry))
+    }
+}
+
+/// `entries` splits a response into each group's id, error code and description. If a coordinator
+/// does not answer or is not ready, the client asks again. It must not take the group for deleted.
+fn by_group<R, T, I: Iterator<Item = (String, i16, T)>>(
+    batches: Vec<Batch<R>>,
+    entries: impl Fn(R) -> I,
+) -> Described<T> {
+    let mut described = Described::new();
+    for (groups, response) in batches {
+        if let Err(e) = &response {
+            let unanswered = |group| (group, Err((COORDINATOR_NOT_AVAILABLE, e.to_string())));
+            described.extend(groups.into_iter().map(unanswered));
         }
-        check(group.error_code)?;
-        Ok((group.error_code == NONE && group.group_state != "Dead").then_some(group))
+        for (group, code, description) in response.ok().flatten().into_iter().flat_map(&entries) {
+            if code == NONE {
+                described.insert(group, Ok(description));
+            } else if RETRIABLE.contains(&code) {
+                let reason = "the upstream's coordinator of the group is not ready: retry";
+                described.insert(group, Err((code, reason.into())));
+            }
+        }
     }
-
-    /// The description of a group of the consumer protocol by the upstream.
-    async fn upstream_consumer_group(&self, group: &str) -> Result<Option<ConsumerGroup>, Refused> {
-        let describe =
-            ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
-        let answer = self.lanes.ask_upstream(group, &describe, 0..=1).await.map_err(unanswered)?;
-        let Some(group) = answer.and_then(|mut a| a.groups.pop()) else { return Ok(None) };
-        check(group.error_code)?;
-        Ok((group.error_code == NONE).then_some(group))
-    }
-}
-
-/// The client asks again. It must not take the group for deleted.
-fn unanswered(e: LaneError) -> Refused {
-    (COORDINATOR_NOT_AVAILABLE, e.to_string())
-}
-
-/// Fails if the coordinator is not ready.
-fn check(code: i16) -> Result<(), Refused> {
-    match RETRIABLE.contains(&code) {
-        true => Err((code, "the upstream's coordinator of the group is not ready: retry".into())),
-        false => Ok(()),
-    }
+    described
 }
 
 fn consumer_group(view: GroupView, metadata: &Metadata) -> ConsumerGroup {

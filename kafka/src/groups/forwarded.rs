@@ -5,14 +5,18 @@
 //! request to the group's leader, once. The leader answers as if the client were its own, but
 //! delays no heartbeat.
 
-use super::{Denied, GroupRequest, Heartbeats, service::NodeGroups};
+use super::{
+    Denied, GroupRequest, Heartbeats, batches::concurrently, read_sizes::distinct,
+    service::NodeGroups,
+};
 use crate::codec::{
     DecodeError, Message, Reader, RequestHeader, Value, Writer, api, encode, messages::*,
 };
 use baton_coordinator::types::ids::{GroupId, MemberId};
 use baton_node::PeerError;
+use futures_util::StreamExt;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -43,15 +47,20 @@ impl NodeGroups {
             return self.answer_at_leader(request).await;
         }
         // Each group has a leader of its own.
-        let (version, mut results) = (request.header.version, Vec::new());
+        let version = request.header.version;
         let groups = DeleteGroupsRequest::decode(&request.body, version)?.groups_names;
-        let mut one = GroupRequest { body: Vec::new(), ..request };
-        let mut denied = std::mem::take(&mut one.denied.names);
-        for group in groups.into_iter().collect::<BTreeSet<_>>() {
+        let mut common = GroupRequest { body: Vec::new(), ..request };
+        let mut denied = std::mem::take(&mut common.denied.names);
+        let delete = |group: String| {
+            let mut one = common.clone();
             one.denied.names = denied.remove_entry(&group).into_iter().collect();
             one.body = encode(&DeleteGroupsRequest { groups_names: vec![group] }, version);
-            let response = self.answer_at_leader(one.clone()).await?;
-            results.extend(DeleteGroupsResponse::decode(&response, version)?.results);
+            self.answer_at_leader(one)
+        };
+        let responses: Vec<_> = concurrently(distinct(groups), delete).collect().await;
+        let mut results = Vec::new();
+        for response in responses {
+            results.extend(DeleteGroupsResponse::decode(&response?, version)?.results);
         }
         Ok(encode(&DeleteGroupsResponse { results, ..Default::default() }, version))
     }

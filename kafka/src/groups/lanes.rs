@@ -46,7 +46,7 @@ use std::{
 use tokio::time::{sleep, timeout};
 
 /// Time limit for a description by the upstream.
-const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(5);
 /// A join ends by the timers of the group, not by this limit.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(3_600);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
@@ -133,9 +133,18 @@ impl Lanes {
         request: &R,
         versions: RangeInclusive<i16>,
     ) -> Result<Option<R::Response>, LaneError> {
+        self.ask_coordinator(self.0.upstream.coordinator(group), request, versions).await
+    }
+
+    /// The same for the coordinator that `search` finds.
+    pub(super) async fn ask_coordinator<R: Request>(
+        &self,
+        search: impl Future<Output = Result<String, LockError>>,
+        request: &R,
+        versions: RangeInclusive<i16>,
+    ) -> Result<Option<R::Response>, LaneError> {
         let answer = async {
-            let upstream = &self.0.upstream;
-            let coordinator = upstream.coordinator(group).await?;
+            let (upstream, coordinator) = (&self.0.upstream, search.await?);
             let newest = upstream.connections.newest_version::<R>(&coordinator, versions).await;
             let Some(version) = newest.map_err(LockError::from)? else { return Ok(None) };
             let answer = upstream.connections.request(&coordinator, request, version).await;

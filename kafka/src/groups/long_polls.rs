@@ -157,6 +157,12 @@ impl Heartbeats {
     pub fn is_recognized(&self) -> bool {
         self.is_sarama.load(Relaxed) || self.habit() != Habit::Stops
     }
+    /// Whether a rebalance may cost the client its last commit. If librdkafka is closed while one
+    /// waits for `poll`, it leaves first and commits afterwards. Consumers often stop together, so
+    /// the first one to leave must not tell all others at once.
+    pub fn may_lose_last_commit(&self) -> bool {
+        self.habit() == Habit::GivesUp
+    }
     pub fn is_franz_go(&self) -> bool {
         self.habit() == Habit::Pauses
     }

@@ -5,6 +5,7 @@ mod names;
 mod requests;
 
 use super::{
+    batches::concurrently,
     describe::is_unknown,
     lane::{Committed, LaneError, OffsetRequest},
     service::{Caller, NodeGroups},
@@ -12,6 +13,7 @@ use super::{
 use crate::{codec::messages::*, error_codes::*};
 use baton_coordinator::{command::Command, types::ids::Partition};
 pub use completed::Completed;
+use futures_util::StreamExt;
 pub use requests::{COMMIT_VERSION, Commit, READ_VERSION};
 use requests::{Fetch, Refused, TxnCommit, refused};
 use std::{
@@ -161,14 +163,15 @@ impl NodeGroups {
         if caller.version < 8 {
             return self.fetch_one(caller, request).await;
         }
-        let (mut groups, mut fetched_whole) = (Vec::new(), BTreeSet::new());
-        for mut group in request.groups {
+        let mut fetched_whole = BTreeSet::new();
+        let fetch = |mut group: OffsetFetchRequestGroup| {
             // Repeating such a request could multiply the response without a limit.
             if group.topics.is_none() && !fetched_whole.insert(group.group_id.clone()) {
                 group.topics = Some(Vec::new());
             }
-            groups.push(self.fetch_group(caller, group, request.require_stable).await);
-        }
+            self.fetch_group(caller, group, request.require_stable)
+        };
+        let groups = concurrently(request.groups, fetch).collect().await;
         OffsetFetchResponse { groups, ..Default::default() }
     }
 

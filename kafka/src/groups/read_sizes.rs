@@ -1,9 +1,10 @@
 //! Estimates the sizes of responses, for the node's read budget.
 
-use super::{GroupRequest, service::NodeGroups};
+use super::{GroupRequest, batches::concurrently, service::NodeGroups};
 use crate::codec::{DecodeError, Message, api, messages::*};
 use baton_node::{GroupRead, ITEM_BYTES, MEDIUM_READ_MAX, SMALL_READ_MAX};
-use std::collections::BTreeSet;
+use futures_util::StreamExt;
+use std::{collections::BTreeSet, pin::pin};
 
 /// How many times longer than its request a response can be, if it has an entry for each partition
 /// or resource in the request.
@@ -63,14 +64,12 @@ impl NodeGroups {
             }
             _ => {}
         }
-        for group in whole_groups {
-            if size > MEDIUM_READ_MAX {
-                break;
-            }
-            size += match self.node.read_size(group.into(), GroupRead::Partitions).await {
-                0 => UNKNOWN_SIZE,
-                known => known,
-            };
+        let size_of = |group: String| self.node.read_size(group.into(), GroupRead::Partitions);
+        let mut sizes = pin!(concurrently(whole_groups, size_of));
+        while size <= MEDIUM_READ_MAX
+            && let Some(known) = sizes.next().await
+        {
+            size += if known == 0 { UNKNOWN_SIZE } else { known };
         }
         Ok(size)
     }

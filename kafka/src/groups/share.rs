@@ -5,11 +5,13 @@
 //! through the listeners of the brokers.
 
 use super::{
+    batches::concurrently,
     lane::LaneError,
     read_sizes::distinct,
     service::{Caller, NodeGroups},
 };
 use crate::codec::{Request, messages::*};
+use futures_util::StreamExt;
 
 impl NodeGroups {
     async fn ask_share_coordinator<R: Request>(
@@ -44,22 +46,22 @@ impl NodeGroups {
         caller: &Caller,
         request: ShareGroupDescribeRequest,
     ) -> ShareGroupDescribeResponse {
-        let mut groups = Vec::new();
-        for group_id in distinct(request.group_ids) {
+        let describe = |group_id: String| async move {
             let describe = ShareGroupDescribeRequest {
                 group_ids: vec![group_id.clone()],
                 ..Default::default()
             };
             match self.ask_share_coordinator(caller, &group_id, &describe).await {
-                Ok(described) => groups.extend(described.groups),
-                Err(e) => groups.push(ShareGroupDescribeResponseDescribedGroup {
+                Ok(described) => described.groups,
+                Err(e) => vec![ShareGroupDescribeResponseDescribedGroup {
                     group_id,
                     error_code: e.code(),
                     error_message: Some(e.to_string()),
                     ..Default::default()
-                }),
+                }],
             }
-        }
+        };
+        let groups = concurrently(distinct(request.group_ids), describe).concat().await;
         ShareGroupDescribeResponse { groups, ..Default::default() }
     }
 
@@ -68,20 +70,20 @@ impl NodeGroups {
         caller: &Caller,
         request: DescribeShareGroupOffsetsRequest,
     ) -> DescribeShareGroupOffsetsResponse {
-        let mut groups = Vec::new();
-        for group in request.groups {
+        let describe = |group: DescribeShareGroupOffsetsRequestGroup| async move {
             let group_id = group.group_id.clone();
             let describe = DescribeShareGroupOffsetsRequest { groups: vec![group] };
             match self.ask_share_coordinator(caller, &group_id, &describe).await {
-                Ok(described) => groups.extend(described.groups),
-                Err(e) => groups.push(DescribeShareGroupOffsetsResponseGroup {
+                Ok(described) => described.groups,
+                Err(e) => vec![DescribeShareGroupOffsetsResponseGroup {
                     group_id,
                     error_code: e.code(),
                     error_message: Some(e.to_string()),
                     ..Default::default()
-                }),
+                }],
             }
-        }
+        };
+        let groups = concurrently(request.groups, describe).concat().await;
         DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
     }
 

@@ -2,6 +2,7 @@
 
 use super::{
     MissingTopics,
+    batches::concurrently,
     read_sizes::distinct,
     service::{Caller, NodeGroups, UNEXPECTED, error_code},
 };
@@ -26,6 +27,7 @@ use baton_coordinator::{
     },
 };
 use baton_node::RequestError;
+use futures_util::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 
 mod description;
@@ -129,8 +131,7 @@ impl NodeGroups {
         caller: &Caller,
         request: StreamsGroupDescribeRequest,
     ) -> StreamsGroupDescribeResponse {
-        let mut groups = Vec::new();
-        for group_id in distinct(request.group_ids) {
+        let describe = |group_id: String| async move {
             let described = match caller.check(&group_id) {
                 Ok(()) if group_id.is_empty() => {
                     Err((INVALID_GROUP_ID, "the group id is empty".into()))
@@ -138,7 +139,7 @@ impl NodeGroups {
                 Ok(()) => self.streams_view(&group_id).await,
                 Err(e) => Err((e.code(), e.to_string())),
             };
-            groups.push(match described {
+            match described {
                 Ok(view) => description::described(group_id, view.description),
                 Err((error_code, message)) => DescribedGroup {
                     error_code,
@@ -146,8 +147,9 @@ impl NodeGroups {
                     group_id,
                     ..Default::default()
                 },
-            });
-        }
+            }
+        };
+        let groups = concurrently(distinct(request.group_ids), describe).collect().await;
         StreamsGroupDescribeResponse { groups, ..Default::default() }
     }
 

@@ -148,14 +148,14 @@ impl FakeGroup {
         response
     }
 
-    pub(super) fn describe(&self, group_id: &str) -> DescribeGroupsResponse {
+    pub(super) fn describe(&self, names: &[String]) -> DescribeGroupsResponse {
         let member = |id: &String| DescribeGroupsResponseDescribedGroupMember {
             member_id: id.clone(),
             group_instance_id: Some(format!("baton-{:032x}", 1))
                 .filter(|_| self.lock_owner.as_ref() == Some(id)),
             ..Default::default()
         };
-        let group = DescribeGroupsResponseDescribedGroup {
+        let group = |group_id: &String| DescribeGroupsResponseDescribedGroup {
             error_code: if group_id == SECRET_GROUP { GROUP_AUTHORIZATION_FAILED } else { NONE },
             group_id: group_id.into(),
             group_state: match &self.lock_owner {
@@ -167,7 +167,7 @@ impl FakeGroup {
             members: self.lock_owner.iter().chain(&self.consumers).map(member).collect(),
             ..Default::default()
         };
-        DescribeGroupsResponse { groups: vec![group], ..Default::default() }
+        DescribeGroupsResponse { groups: names.iter().map(group).collect(), ..Default::default() }
     }
 
     pub(super) fn describe_settings(&self) -> DescribeConfigsResponse {

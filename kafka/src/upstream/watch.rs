@@ -2,7 +2,7 @@
 
 use super::{
     Access, broker_address, brokers::HIGH_FIRST_NODE_ID, client::Client, follow::follow,
-    missing_topics, pace::Pace, stored::StoredBrokers, warnings,
+    missing_topics, pace::Pace, reach, stored::StoredBrokers, warnings,
 };
 use crate::{
     codec::{
@@ -44,6 +44,7 @@ pub fn watch(gateway: Arc<Gateway>, node: Node) -> BoxFuture<'static, ()> {
 async fn run(gateway: Arc<Gateway>, node: Node) {
     let mut watcher = Watcher::new(gateway.clone());
     let (answers, receiver) = watch::channel(None);
+    tokio::spawn(reach::report(gateway.config.upstream.clone(), node.clone(), receiver.clone()));
     tokio::spawn(follow(gateway.clone(), node.clone(), receiver));
     tokio::spawn(missing_topics::watch(gateway.clone(), node.clone()));
     tokio::spawn(follow_nodes(gateway.clone(), node.clone()));
@@ -78,10 +79,12 @@ async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
             gateway.change_upstream(|upstream| upstream.set_members(members));
         }
         let is_starting = check < STARTUP_CHECKS;
-        let serving = cluster.nodes.iter().filter(|n| !n.draining);
+        let serving = cluster.nodes.iter().filter(|n| !n.draining && !n.lacks_upstream);
         let alive = serving.filter(|n| is_starting || n.alive && !node.is_unreachable(n.id));
         gateway.set_live_nodes(&gateway.config.addresses_of(alive.map(|n| n.id)));
-        node.set_problems(warnings::shown());
+        // Such a node is reported as sick. What it sees of the upstream would blame Kafka.
+        let is_cut_off = cluster.nodes.iter().any(|n| n.id == cluster.node && n.lacks_upstream);
+        node.set_problems(if is_cut_off { Vec::new() } else { warnings::shown() });
         // Clients back off further with every attempt at a lost node.
         let _ = timeout(INTERVAL, node.wait_for_lost_peer()).await;
     }

@@ -163,6 +163,7 @@ impl Inner {
                 alive.and_then(|p| p.status.details.stall.clone())
             },
             sickness: view.sickness(*id),
+            lacks_upstream: view.lacks_upstream(*id),
             divergence: self.describe_divergence(*id),
             clock_offset_ms: self.clock_offset_ms(*id),
             profile: self.profile_of(*id),

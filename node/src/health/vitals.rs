@@ -77,6 +77,7 @@ impl Inner {
             stopped,
             failed_write: work.failed_write(now),
             is_new: work.is_new(now),
+            upstream: work.upstream(now),
         })
     }
 

@@ -17,6 +17,8 @@ const META_SILENCE_MAX_MS: Millis = 5_000;
 /// A write that begins this soon after another node has given way is probably the retry of that
 /// node's write.
 const RETRY_WINDOW_MS: Millis = 60_000;
+/// How long the nodes must disagree about the upstream. No status that counts is older.
+const UPSTREAM_OVERLAP_MS: Millis = 3_000;
 
 impl View {
     pub fn fitness(&self, node: NodeId, group: RaftGroup) -> Fitness {
@@ -42,13 +44,25 @@ impl View {
         reasons.into_iter().chain(in_groups).find_map(|reason| reason.sickness(node))
     }
 
+    /// Whether a node has kept failing to reach the upstream while another one kept succeeding. The
+    /// nodes notice the start and the end of Kafka's own outage at different times, so comparing
+    /// their last attempts would blame one of them.
+    pub fn lacks_upstream(&self, node: NodeId) -> bool {
+        let streak = |node: &NodeId| self.vitals(*node)?.upstream;
+        let Some(own) = streak(&node).filter(|own| !own.is_reached) else { return false };
+        self.nodes.keys().filter_map(streak).filter(|other| other.is_reached).any(|other| {
+            let began_ms_ago = own.first_ms_ago.min(other.first_ms_ago);
+            began_ms_ago >= own.last_ms_ago.max(other.last_ms_ago) + UPSTREAM_OVERLAP_MS
+        })
+    }
+
     /// Whether a leader should give way for this reason, if another voter is fitter.
     pub(super) fn unseats(&self, reason: &Reason, leader: NodeId, group: RaftGroup) -> bool {
         match reason {
             Reason::OverdueWrite(_) | Reason::FailedWrite => {
                 self.can_others_commit(leader, group) && !self.is_sending_a_retry(leader, group)
             }
-            Reason::SlowToQuorum => true,
+            Reason::SlowToQuorum | Reason::NoUpstream => true,
             Reason::NoMetaLeader { is_lasting } => *is_lasting,
             // Broken links cause an election by themselves. A leader with a bad disk or link stays
             // for as long as it does its work, because a transfer restarts every session.
@@ -60,7 +74,13 @@ impl View {
     fn can_others_commit(&self, leader: NodeId, group: RaftGroup) -> bool {
         // A bad link may lead to `leader`. The links between the others are checked below.
         let is_harmless = |reason: &Reason| {
-            matches!(reason, Reason::Draining | Reason::SlowLinks { .. } | Reason::FlappingLinks(_))
+            matches!(
+                reason,
+                Reason::Draining
+                    | Reason::NoUpstream
+                    | Reason::SlowLinks { .. }
+                    | Reason::FlappingLinks(_)
+            )
         };
         let is_healthy = |node: &NodeId| self.reasons(*node, group).iter().all(is_harmless);
         let others = self.voters(group).filter(|node| *node != leader);
@@ -133,6 +153,7 @@ impl View {
             disk.is_flapping.then_some(Reason::HangingDisk),
             failed_write.filter(|f| f.cleared_ms_ago.is_none()).map(|_| Reason::FailedWrite),
             no_meta_leader,
+            self.lacks_upstream(node).then_some(Reason::NoUpstream),
         ];
         all.into_iter().flatten().collect()
     }

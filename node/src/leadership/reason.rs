@@ -17,6 +17,8 @@ pub enum Fitness {
     Uninformed,
     /// It serves, but a fit node is the better successor.
     Fair,
+    /// It serves everybody but Kafka clients.
+    Good,
     Fit,
 }
 
@@ -54,6 +56,8 @@ pub enum Reason {
         round_trip_ms: Millis,
     },
     FlappingLinks(BadLinks),
+    /// It reaches no broker of the upstream, although another node does.
+    NoUpstream,
 }
 
 /// The bad links for which a node is blamed.
@@ -75,6 +79,7 @@ impl Reason {
             }
             NoMetaLeader { .. } => Fitness::Uninformed,
             SlowDisk { .. } | HangingDisk | SlowLinks { .. } | FlappingLinks(_) => Fitness::Fair,
+            NoUpstream => Fitness::Good,
         }
     }
 
@@ -117,6 +122,12 @@ impl Reason {
                 ("slow_link", describe_slow_links(node, links, *round_trip_ms))
             }
             FlappingLinks(links) => ("flapping_link", describe_flapping_links(node, links)),
+            NoUpstream => (
+                "no_upstream",
+                "it cannot reach Kafka, although other nodes can. Check its routes, firewall rules \
+                 and upstream settings"
+                    .into(),
+            ),
         };
         Some(Sickness { code, text })
     }

@@ -1,7 +1,7 @@
 //! Enumerates the states of three nodes, and checks the single rules.
 
 use super::*;
-use crate::messages::status::{FailedWrite, OverdueWrite, Vitals};
+use crate::messages::status::{FailedWrite, OverdueWrite, UpstreamStreak, Vitals};
 use baton_raft::Condition;
 
 const NODES: [NodeId; 3] = [1, 2, 3];
@@ -34,8 +34,9 @@ enum Fault {
     Behind,
     NoMetaLeader,
     SlowDisk,
+    NoUpstream,
 }
-const FAULTS: [Fault; 14] = [
+const FAULTS: [Fault; 15] = [
     Fault::None,
     Fault::Down,
     Fault::Stalled,
@@ -50,6 +51,7 @@ const FAULTS: [Fault; 14] = [
     Fault::Behind,
     Fault::NoMetaLeader,
     Fault::SlowDisk,
+    Fault::NoUpstream,
 ];
 
 /// Three nodes that all have the same view.
@@ -97,6 +99,8 @@ impl Cluster {
             behind: all_if(fault == Fault::Behind),
             stopped: all_if(fault == Fault::Stopped),
             failed_write: self.failed_writes.get(&node).copied(),
+            is_new: false,
+            upstream: Some(streak(fault != Fault::NoUpstream, 9_000, 0)),
         }
     }
 
@@ -162,6 +166,10 @@ impl Cluster {
     }
 }
 
+fn streak(is_reached: bool, first_ms_ago: Millis, last_ms_ago: Millis) -> UpstreamStreak {
+    UpstreamStreak { is_reached, first_ms_ago, last_ms_ago }
+}
+
 /// Every way to choose three of these items in order.
 fn triples<T: Copy>(items: &[T]) -> impl Iterator<Item = [T; 3]> {
     let pairs = items.iter().flat_map(move |a| items.iter().map(move |b| (*a, *b)));
@@ -206,8 +214,10 @@ fn a_leader_that_cannot_commit_needs_two_healthy_voters_that_reach_each_other() 
     for other in FAULTS {
         let view = Cluster::new([Fault::Stuck, Fault::None, other], [GOOD; 3], &[1]).view();
         // Node 3 leads nothing, so it has no overdue write.
-        let is_healthy =
-            matches!(other, Fault::None | Fault::Draining | Fault::Stuck | Fault::Thin);
+        let is_healthy = matches!(
+            other,
+            Fault::None | Fault::Draining | Fault::Stuck | Fault::Thin | Fault::NoUpstream
+        );
         assert_eq!(view.handovers(1).len(), usize::from(is_healthy), "{other:?}");
         assert_eq!(view.may_campaign(1, SHARD), !is_healthy, "{other:?}");
     }
@@ -271,6 +281,7 @@ fn health_names_the_faulty_node_and_no_other() {
             Fault::Behind => "behind",
             Fault::NoMetaLeader => "no_meta_leader",
             Fault::SlowDisk => "slow_disk",
+            Fault::NoUpstream => "no_upstream",
             _ => "",
         };
         let view = Cluster::new([fault, Fault::None, Fault::None], [GOOD; 3], &[1]).view();
@@ -295,4 +306,42 @@ fn bad_links_are_blamed_on_the_node_that_has_more_of_them() {
 
     let crash_loop = view(Fault::Down, [GOOD, FLAPPING, FLAPPING]);
     assert_eq!(codes(&crash_loop), ["", "", "flapping_link"]);
+}
+
+#[test]
+fn an_outage_of_kafka_blames_no_node() {
+    for (what, own, others, is_blamed) in [
+        ("a cut", streak(false, 7_000, 3_000), streak(true, 90_000, 900), true),
+        ("one failed attempt", streak(false, 3_000, 3_000), streak(true, 90_000, 0), false),
+        ("the outage begins", streak(false, 20_000, 0), streak(true, 90_000, 19_000), false),
+        ("it lasts", streak(false, 20_000, 0), streak(false, 18_000, 0), false),
+        ("it ends", streak(false, 20_000, 3_000), streak(true, 4_000, 0), false),
+    ] {
+        let mut view = Cluster::new([Fault::None; 3], [GOOD; 3], &[1]).view();
+        for (node, facts) in &mut view.nodes {
+            facts.vitals.as_mut().unwrap().upstream = Some(if *node == 1 { own } else { others });
+        }
+        assert_eq!(codes(&view), [if is_blamed { "no_upstream" } else { "" }, "", ""], "{what}");
+        assert_eq!(view.handovers(1).len(), usize::from(is_blamed), "{what}");
+    }
+}
+
+#[test]
+fn a_node_is_steady_unless_the_fault_is_its_own() {
+    let steady = |fault, links| {
+        let view = Cluster::new([fault, Fault::None, Fault::None], links, &[2]).view();
+        NODES.map(|node| view.is_node_steady(node, STEADY_MS))
+    };
+    assert_eq!(steady(Fault::None, [GOOD; 3]), [true; 3]);
+    assert_eq!(steady(Fault::None, [SLOW, SLOW, GOOD]), [false, true, true]);
+    let faults = [Fault::Down, Fault::Draining, Fault::FailedWrite, Fault::SlowDisk];
+    for fault in faults.into_iter().chain([Fault::Stalled, Fault::NoMetaLeader]) {
+        assert_eq!(steady(fault, [GOOD; 3]), [false, true, true], "{fault:?}");
+    }
+    let mut view = Cluster::new([Fault::None; 3], [GOOD; 3], &[2]).view();
+    for is_new in [false, true] {
+        let vitals = view.nodes.get_mut(&1).unwrap().vitals.as_mut().unwrap();
+        (vitals.is_new, vitals.disk.steady_ms) = (is_new, 1_000);
+        assert_eq!(view.is_node_steady(1, STEADY_MS), is_new);
+    }
 }

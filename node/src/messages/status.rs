@@ -130,6 +130,17 @@ pub struct Vitals {
     /// The node has just started for the first time, so it cannot have been steady for long.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
+    /// None unless the node serves Kafka clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<UpstreamStreak>,
+}
+
+/// The node's latest attempts to reach any broker of the upstream, all with the same outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UpstreamStreak {
+    pub is_reached: bool,
+    pub first_ms_ago: Millis,
+    pub last_ms_ago: Millis,
 }
 
 /// An entry that has waited too long for a quorum, and is not about to commit.
@@ -282,6 +293,8 @@ pub struct ClusterNode {
     /// Why the node makes no progress.
     pub stall: Option<String>,
     pub sickness: Option<Sickness>,
+    /// It reaches no broker of the upstream, although other nodes do.
+    pub lacks_upstream: bool,
     /// Which of its data differs from that of other nodes.
     pub divergence: Option<String>,
     /// How far its wall clock is ahead of that of the cluster, in ms. None if that is unknown.

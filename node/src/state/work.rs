@@ -2,7 +2,7 @@
 //! follower.
 
 use crate::{
-    messages::status::{FailedWrite, OverdueWrite},
+    messages::status::{FailedWrite, OverdueWrite, UpstreamStreak},
     raft_group::RaftGroup,
 };
 use baton_coordinator::types::ids::Millis;
@@ -67,6 +67,8 @@ pub struct Work {
     pub has_run_out_of_space: bool,
     /// Until then this node is new, unless it is interrupted first.
     new_until: Millis,
+    /// Whether the last attempts reached the upstream, and the times of the first and the last one.
+    upstream: Option<(bool, Millis, Millis)>,
 }
 
 impl Work {
@@ -130,6 +132,19 @@ impl Work {
     /// Until the news arrives, the peers seem to have space although their disks are full too.
     pub fn has_disk_stayed_full(&self, now: Millis) -> bool {
         self.disk_full_since.is_some_and(|since| now >= since + DISK_NEWS_MS)
+    }
+
+    pub fn record_upstream(&mut self, is_reached: bool, at: Millis) {
+        let streak = self.upstream.filter(|(was_reached, ..)| *was_reached == is_reached);
+        self.upstream = Some((is_reached, streak.map_or(at, |(_, first, _)| first), at));
+    }
+
+    pub fn upstream(&self, now: Millis) -> Option<UpstreamStreak> {
+        self.upstream.map(|(is_reached, first, last)| UpstreamStreak {
+            is_reached,
+            first_ms_ago: now.saturating_sub(first),
+            last_ms_ago: now.saturating_sub(last),
+        })
     }
 
     pub fn record_failed_write(&mut self, now: Millis) {

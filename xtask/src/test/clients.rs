@@ -29,6 +29,7 @@ const CHAOS_TESTS: &str = "chaos-tests";
 pub const SOAK: &str = "chaos-tests/soak";
 const KAFKA_CLIENTS: &str = "conformance/clients";
 const CHURN: &str = "conformance/clients/churn";
+const COMPARISONS: &str = "conformance/clients/comparisons";
 
 /// One case of `cargo xtask soak churn`.
 const SHORT_CHURN: &str = "churn --client librdkafka --protocol consumer --fault slow-offsets \
@@ -228,7 +229,9 @@ fn prepare_kafka(report: &Report, soak: bool) -> Result<()> {
     for linter in ["ruff format --check .", "ruff check ."] {
         lint(report, python(KAFKA_CLIENTS, linter));
     }
-    lint(report, python(CHURN, "mypy"));
+    for typed in [CHURN, COMPARISONS] {
+        lint(report, python(typed, "mypy"));
+    }
     Ok(())
 }
 

@@ -79,7 +79,14 @@ impl KafkaClient {
                 })
             }
             ClientPhase::Steady => {
-                ClassicCommand::Heartbeat(ClassicHeartbeat { member, instance_id, generation })
+                // Both kinds of long polls occur, without another random draw.
+                let ignores_leaves = generation % 2 == 0;
+                ClassicCommand::Heartbeat(ClassicHeartbeat {
+                    member,
+                    instance_id,
+                    generation,
+                    ignores_leaves,
+                })
             }
             ClientPhase::Leaving => {
                 ClassicCommand::Leave(vec![Leaver { member, instance_id, reason: None }])

@@ -54,9 +54,12 @@ pub fn command(w: &TraceReplay, s: &TraceStep) -> Result<Command, String> {
                 assignments,
             })
         }
-        "heartbeat" => {
-            ClassicCommand::Heartbeat(ClassicHeartbeat { member, instance_id, generation })
-        }
+        "heartbeat" => ClassicCommand::Heartbeat(ClassicHeartbeat {
+            member,
+            instance_id,
+            generation,
+            ignores_leaves: false,
+        }),
         "leave" => ClassicCommand::Leave(vec![Leaver { member, instance_id, reason: None }]),
         other => return Err(format!("unknown operation {other}")),
     };

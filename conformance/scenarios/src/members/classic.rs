@@ -212,9 +212,15 @@ impl ProtocolClient for Classic {
                 }),
                 b.spec.rebalance_ms + 5_000,
             ),
-            Phase::In | Phase::Releasing => {
-                (ClassicCommand::Heartbeat(ClassicHeartbeat { member, instance_id, generation }), 0)
-            }
+            Phase::In | Phase::Releasing => (
+                ClassicCommand::Heartbeat(ClassicHeartbeat {
+                    member,
+                    instance_id,
+                    generation,
+                    ignores_leaves: false,
+                }),
+                0,
+            ),
             // A static member leaves without a request. Its place is kept for one session.
             Phase::Leaving if instance_id.is_some() => {
                 b.terminate();

@@ -10,7 +10,7 @@ use crate::{
 };
 use baton_coordinator::types::config::Setting;
 use baton_testkit::{eventually_async, reserve_address};
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 async fn is_listed(groups: &NodeGroups) -> bool {
     let listed = call(groups, 5, &ListGroupsRequest::default()).await.groups;
@@ -145,4 +145,25 @@ async fn a_classic_member_retries_while_its_upstream_coordinator_cannot_be_found
     assert_eq!(call(&groups, 3, &sync).await.error_code, COORDINATOR_NOT_AVAILABLE);
     let heartbeat = HeartbeatRequest { group_id, ..Default::default() };
     assert_eq!(call(&groups, 3, &heartbeat).await.error_code, COORDINATOR_NOT_AVAILABLE);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_groups_are_described_in_batches_and_in_order() {
+    for (newest_find, most_requests) in [(4, 20), (3, 620)] {
+        let (groups, upstream) = start().await;
+        *upstream.offered.lock().unwrap() =
+            vec![(api::FIND_COORDINATOR, 0, newest_find), (api::DESCRIBE_GROUPS, 0, 5)];
+        upstream.group().consumers.insert("direct".into());
+        let names: Vec<String> = (0..600).rev().map(|n| format!("group-{n}")).collect();
+        let request = DescribeGroupsRequest { groups: names.clone(), ..Default::default() };
+        let (described, requests) = eventually_async("every group is described", async || {
+            let before = upstream.requests.load(Relaxed);
+            let described = call(&groups, 5, &request).await.groups;
+            let is_complete = described.iter().all(|g| g.group_state == "Stable");
+            is_complete.then(|| (described, upstream.requests.load(Relaxed) - before))
+        })
+        .await;
+        assert!(described.iter().map(|g| &g.group_id).eq(&names));
+        assert!(requests <= most_requests, "{requests} requests");
+    }
 }

@@ -153,13 +153,15 @@ fn count(placed: &Placement, node: NodeId) -> usize {
 #[test]
 fn placement_settles_with_the_best_spread_and_without_needless_moves() {
     for seed in 0..40 {
-        println!("seed {seed}");
-        let mut cluster = Cluster::draw(seed);
-        for _ in 0..20 {
-            cluster.settle();
-            cluster.check_settled();
-            cluster.change();
-        }
+        let run = std::panic::catch_unwind(|| {
+            let mut cluster = Cluster::draw(seed);
+            for _ in 0..20 {
+                cluster.settle();
+                cluster.check_settled();
+                cluster.change();
+            }
+        });
+        assert!(run.is_ok(), "seed {seed}");
     }
 }
 
