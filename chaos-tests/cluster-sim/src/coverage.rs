@@ -3,10 +3,11 @@
 
 use super::{
     ClusterRunResult,
-    events::REQUIRED_EVENTS,
+    events::{ADDED_NODE_HIT, LATE_COPY, REQUIRED_EVENTS, WARM_EVENTS},
     plan::{FAULTS, Plan, Target},
     run_seed,
 };
+use std::cmp::Reverse;
 
 /// The number of plans from which each run is chosen.
 const CANDIDATES: usize = 300;
@@ -40,6 +41,12 @@ pub fn cover_events(
         let Some(seed) = best else { return };
         let run = run_seed(seed, 0);
         missing.retain(|event| !run.event_counts.0.contains_key(event));
+        println!(
+            "seed {seed}: {} ms, {} events missing, among them {:?}",
+            run.simulated_ms,
+            missing.len(),
+            missing.first()
+        );
         let has_failed = run.broken.is_some();
         each(run);
         if has_failed {
@@ -48,10 +55,21 @@ pub fn cover_events(
     }
 }
 
-/// Counts the missing faults in a plan. A single-kind run counts more, because nothing there keeps
-/// the fault from taking effect.
-fn rate_plan(plan: &Plan, missing: &[&str]) -> usize {
-    let is_planned = |name: &str| plan.steps.iter().any(|planned| planned.fault.name == name);
-    let count = missing.iter().filter(|name| is_planned(name)).count();
-    if plan.single_kind { 3 * count } else { count }
+/// Counts the missing events that a plan can cause. A single-kind run counts more, because nothing
+/// there keeps the fault from taking effect. Of equally promising plans, the cheapest is the best.
+fn rate_plan(plan: &Plan, missing: &[&str]) -> (usize, Reverse<u64>) {
+    let count = missing.iter().filter(|event| can_cause(plan, event)).count();
+    let hosts = u64::from(plan.shards) * plan.founders().end() + plan.groups * plan.members;
+    // Small plans would never cause the remaining events, which any run may have.
+    let cost = if count > 0 { hosts * plan.faults_end } else { u64::from(plan.must_mask) };
+    (if plan.single_kind { 3 * count } else { count }, Reverse(cost))
+}
+
+fn can_cause(plan: &Plan, event: &str) -> bool {
+    match event {
+        LATE_COPY => plan.wait_for_copies_ms > 0 && !plan.single_kind,
+        ADDED_NODE_HIT => plan.nodes_change,
+        _ if WARM_EVENTS.contains(&event) => plan.has_warm_group && !plan.single_kind,
+        _ => plan.steps.iter().any(|planned| planned.fault.name == event),
+    }
 }

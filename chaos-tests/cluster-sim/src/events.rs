@@ -41,6 +41,10 @@ pub const OFTEN: [&str; 6] = [
 ];
 /// A fault has taken effect on a node that joined during the run.
 pub const ADDED_NODE_HIT: &str = "fault on an added node";
+pub const LATE_COPY: &str = "request duplicated after more than a minute";
+/// Only the group with warm hand-over has these.
+pub const WARM_EVENTS: [&str; 3] =
+    ["owner wrote during prepare", "planned move carried out", "member removed early"];
 /// What must occur in every batch besides the rows of the fault table: faults of single messages,
 /// and consequences.
 pub const REQUIRED_EVENTS: &[&str] = &[
@@ -49,7 +53,7 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     ADDED_NODE_HIT,
     "clocks drift",
     "request duplicated",
-    "request duplicated after more than a minute",
+    LATE_COPY,
     "half-open connection",
     "message of a peer twice",
     "timer late",
@@ -60,9 +64,9 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "snapshot installed during a rebalance",
     "log purged",
     "log purged during a rebalance",
-    "owner wrote during prepare",
-    "planned move carried out",
-    "member removed early",
+    WARM_EVENTS[0],
+    WARM_EVENTS[1],
+    WARM_EVENTS[2],
 ];
 /// A batch of this many runs continues until all required events have occurred.
 pub const BATCH: u64 = 400;
