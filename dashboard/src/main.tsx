@@ -13,9 +13,9 @@ import { TopicPage, TopicsPage } from './pages/topics.tsx';
 import { current } from './parts.tsx';
 import {
   cluster,
+  dataAge,
   detail,
   failure,
-  groups,
   longPauseMs,
   lostNode,
   now,
@@ -58,20 +58,16 @@ function Failure() {
       </div>
     );
   }
-  const { text, since, unreachable } = failure.value;
-  const kept: Record<string, { value: unknown }> = {
-    groups,
-    group: detail,
-    key: detail,
-    nodes: cluster,
-  };
-  const hasData = Boolean(kept[route.value.page]?.value);
+  const { text, unreachable } = failure.value;
+  const age = dataAge();
+  const isOlderThanSession = age !== undefined && age > (detail.value?.sessionMs ?? Infinity);
   const others = otherNodes();
   return (
     <div role="alert" class="failure">
       <strong>{text}</strong>{' '}
-      {hasData &&
-        `This page shows the state as of ${duration(Math.max(1_000, Date.now() - since))} ago. `}
+      {age !== undefined &&
+        `This page shows the state as of ${duration(Math.max(1_000, age))} ago. `}
+      {isOlderThanSession && 'The members may have lost their leases and stopped since then. '}
       Retrying.
       {unreachable && others.length > 0 && (
         <>

@@ -60,8 +60,8 @@ export type ListedGroup = GroupSummary & { problemBegan?: number };
 export const cluster = signal<ClusterView | null>(null);
 export const groups = signal<Map<string, ListedGroup> | null>(null);
 export const detail = signal<GroupDetail | null>(null);
-/** Why the last request failed, and since when requests fail; null if they succeed. */
-export const failure = signal<{ text: string; since: number; unreachable: boolean } | null>(null);
+/** Why the last request failed; null if requests succeed. */
+export const failure = signal<{ text: string; unreachable: boolean } | null>(null);
 /** The node that this page was reading from when it stopped answering. */
 export const lostNode = signal<number | null>(null);
 /** The pause between two reloads, if the page has so much data that it is longer than usual. */
@@ -95,6 +95,20 @@ function readRoute(): Route {
 
 const showsDetail = () => ['group', 'key'].includes(route.value.page);
 
+/** In the node's time. */
+let groupsReadAt = 0;
+let clusterReadAt = 0;
+cluster.subscribe(() => (clusterReadAt = nodeTime()));
+
+/** The time since the data on the current page was read; undefined if the page keeps none. */
+export function dataAge(): number | undefined {
+  const { page } = route.value;
+  if (showsDetail() && detail.value) return now.value - detail.value.readAt;
+  if (page === 'groups' && groups.value) return now.value - groupsReadAt;
+  if (page === 'nodes' && cluster.value) return now.value - clusterReadAt;
+  return undefined;
+}
+
 export const groupLink = (group: string) => `#/groups/${encodeURIComponent(group)}`;
 export const keyLink = (group: string, key: string) =>
   `${groupLink(group)}/keys/${encodeURIComponent(key)}`;
@@ -106,6 +120,7 @@ const withBegin = (g: GroupSummary): ListedGroup =>
 
 async function loadGroups(meter?: Meter) {
   const all = await getAll<GroupSummary>('v1/groups', meter);
+  groupsReadAt = nodeTime();
   groups.value = new Map(all.map((g) => [g.group, withBegin(g)]));
 }
 
@@ -169,7 +184,6 @@ function report(e: unknown) {
   if (answered && e.status === 401) return;
   failure.value = {
     text: answered ? e.message : 'This node is not responding.',
-    since: failure.value?.since ?? Date.now(),
     unreachable: !answered,
   };
 }

@@ -207,6 +207,37 @@ test('keys are shown by name, and are deleted only after a warning', async () =>
   await page.close();
 });
 
+test('a narrow page shows whole member ids, and the age of its data during an outage', async () => {
+  await createTopic(url, 'calls', 2);
+  const ids = ['vm-15812.example-40211', 'vm-15812.example-40212'];
+  const members = ids.map((id) => new Member(url, 'narrow', id, ['calls']));
+  for (const member of members) void member.run();
+  await until(() => members.every((member) => member.owned[0]?.partitions.length === 1));
+  const page = await browser.newPage({ viewport: { width: 375, height: 700 } });
+  await page.goto(`${url}/#/groups/narrow`);
+  for (const id of ids) {
+    const cell = page.getByRole('table', { name: 'Members' }).getByRole('cell', { name: id });
+    await cell.waitFor(WAIT);
+    assert.ok(await cell.evaluate((td) => td.scrollWidth <= td.clientWidth), `${id} is cut off`);
+  }
+
+  await page.route(/\/v1\/groups\/narrow/, (route) =>
+    route.fulfill({ status: 503, json: { detail: 'no quorum' } }),
+  );
+  await page.getByText('This page shows the state as of').waitFor(WAIT);
+  // Ten minutes pass on the node's clock, which also stamps the last successful read.
+  await page.route(/\/v1\/cluster$/, async (route) => {
+    const response = await route.fetch();
+    const date = new Date(Date.now() + 600_000).toUTCString();
+    await route.fulfill({ response, headers: { ...response.headers(), date } });
+  });
+  const warning = /as of 1\d min ago\. The members may have lost their leases/;
+  await page.getByText(warning).waitFor(WAIT);
+  for (const member of members) member.stop();
+  await page.unrouteAll({ behavior: 'ignoreErrors' });
+  await page.close();
+});
+
 testKeys(() => [browser, url]);
 testHistory(() => [browser, url]);
 testOffsets(() => [browser, url]);
