@@ -225,13 +225,18 @@ pub struct Api {
 
 impl Api {
     pub fn new(c: Connection) -> Result<Api, Failure> {
+        let credentials = c.security.credentials()?;
+        Api::with_credentials(c, credentials)
+    }
+
+    /// For a command with several clients. It reads its token once, because the file may be a pipe.
+    pub fn with_credentials(c: Connection, credentials: Credentials) -> Result<Api, Failure> {
         let servers = c.servers;
         servers::check(&servers, c.security.ca.is_some()).map_err(Failure::usage)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(|e| Failure::new(format!("cannot start the async runtime: {e}")))?;
-        let credentials = c.security.credentials()?;
         let http = http_client(servers.clone(), &credentials, c.security.cluster.as_deref())?;
         Ok(Api {
             http,
