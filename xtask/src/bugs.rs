@@ -8,6 +8,7 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use baton_seeded_bugs::{BUGS, FoundBy};
+use serde_json::Value;
 use std::{
     collections::BTreeSet,
     fs,
@@ -135,13 +136,17 @@ pub fn find_by_stress() -> Result<()> {
     });
     for (number, invariant) in own.chain([(2, "one-believer")]) {
         let mut stress = Command::new(&server);
-        stress.args(["stress", "--dir", STRESS_LOGS]).env("SEEDED_BUG", number.to_string());
+        stress.args(["stress", "--output=json", "--dir", STRESS_LOGS]);
+        stress.env("SEEDED_BUG", number.to_string());
         let output = stress.stderr(Stdio::inherit()).output()?;
         let text = String::from_utf8_lossy(&output.stdout);
-        if output.status.code() != Some(3) || !text.contains(&format!("violation: {invariant}: ")) {
+        let result: Value = serde_json::from_str(&text).unwrap_or_default();
+        let mut violations = result["violations"].as_array().into_iter().flatten();
+        let found = violations.find(|violation| violation["invariant"] == invariant);
+        let Some(found) = found.filter(|_| output.status.code() == Some(3)) else {
             bail!("bug {number} is not detected by `baton stress`:\n{text}");
-        }
-        println!("bug {number}: found by `baton stress` as {invariant}");
+        };
+        println!("bug {number}: found by `baton stress` as {invariant}: {}", found["details"]);
     }
     Ok(fs::remove_dir_all(STRESS_LOGS)?)
 }
