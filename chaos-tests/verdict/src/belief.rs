@@ -9,7 +9,7 @@
 //! the partition later than that, the belief lasts until this use.
 
 use crate::{
-    CheckResult, violation,
+    CheckResult, seconds, violation,
     worker_log::{WorkerLog, WorkerRecord},
 };
 use std::{collections::BTreeMap, fmt};
@@ -63,7 +63,7 @@ pub enum BeliefViolation {
     /// A later grant has a token that is not greater.
     TokenNotGreater { first: Belief, second: Belief },
     /// A stop or a use without a grant, so the records are incomplete.
-    WithoutGrant { record: WorkerRecord },
+    WithoutGrant { at: u64, member: String, partition: String, token: u64 },
 }
 impl BeliefViolation {
     /// The name of the broken invariant.
@@ -78,25 +78,46 @@ impl BeliefViolation {
 }
 impl fmt::Display for BeliefViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ms = |a: u64, b: u64| b.saturating_sub(a) / 1_000_000;
         match self {
-            BeliefViolation::TwoOwners { first: a, second: b } => write!(
+            BeliefViolation::TwoOwners { first, second } => {
+                let until = match first.to.min(second.to) {
+                    u64::MAX => "the end of the run".into(),
+                    at => seconds(at),
+                };
+                write!(
+                    f,
+                    "{}: from {} to {until}, it was owned both by {} under fencing token {} and by \
+                     {} under token {}",
+                    first.partition,
+                    seconds(second.from),
+                    first.member,
+                    first.token,
+                    second.member,
+                    second.token
+                )?;
+                if first.end == BeliefEnd::UsedAfter {
+                    write!(f, ", because {} kept using it when it had to stop", first.member)?;
+                }
+                Ok(())
+            }
+            BeliefViolation::TokenNotGreater { first, second } => write!(
                 f,
-                "{}: {} (token {}, {:?}) and {} (token {}) both believed that they own it for {} ms",
-                a.partition,
-                a.member,
-                a.token,
-                a.end,
-                b.member,
-                b.token,
-                ms(b.from, a.to.min(b.to))
+                "{}: {} was granted fencing token {} at {}, which is not greater than token {}, \
+                 granted to {} at {}",
+                first.partition,
+                second.member,
+                second.token,
+                seconds(second.from),
+                first.token,
+                first.member,
+                seconds(first.from)
             ),
-            BeliefViolation::TokenNotGreater { first: a, second: b } => write!(
+            BeliefViolation::WithoutGrant { at, member, partition, token } => write!(
                 f,
-                "{}: token {} of {} was followed by {} of {}",
-                a.partition, a.token, a.member, b.token, b.member
+                "{partition}: {member} acted as its owner at {} under fencing token {token}, \
+                 which it had not been granted",
+                seconds(*at)
             ),
-            BeliefViolation::WithoutGrant { record } => write!(f, "without a grant: {record}"),
         }
     }
 }
@@ -121,22 +142,18 @@ pub fn beliefs(processes: &[WorkerLog]) -> (Vec<Belief>, Vec<BeliefViolation>) {
                 WorkerRecord::Grant { at, member, partition, token } => {
                     usage.entry((member, partition, *token)).or_insert((*at, None, None));
                 }
-                WorkerRecord::Stop { at, member, partition, token } => {
+                WorkerRecord::Stop { at, member, partition, token }
+                | WorkerRecord::Use { at, member, partition, token } => {
+                    let is_stop = matches!(r, WorkerRecord::Stop { .. });
                     match usage.get_mut(&(member.as_str(), partition.as_str(), *token)) {
-                        Some(s) => {
-                            s.1.get_or_insert(*at);
-                        }
-                        None => {
-                            violations.push(BeliefViolation::WithoutGrant { record: r.clone() })
-                        }
-                    }
-                }
-                WorkerRecord::Use { at, member, partition, token } => {
-                    match usage.get_mut(&(member.as_str(), partition.as_str(), *token)) {
-                        Some(s) => s.2 = Some(s.2.map_or(*at, |u| u.max(*at))),
-                        None => {
-                            violations.push(BeliefViolation::WithoutGrant { record: r.clone() })
-                        }
+                        Some((_, stop, _)) if is_stop => *stop = stop.or(Some(*at)),
+                        Some((_, _, used)) => *used = (*used).max(Some(*at)),
+                        None => violations.push(BeliefViolation::WithoutGrant {
+                            at: *at,
+                            member: member.clone(),
+                            partition: partition.clone(),
+                            token: *token,
+                        }),
                     }
                 }
                 WorkerRecord::Lease { .. }

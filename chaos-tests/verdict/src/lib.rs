@@ -39,3 +39,8 @@ pub fn violation<T>(
     assert!(names::find(invariant).is_some(), "{invariant} is not in the list of invariants");
     Err(InvariantViolation { invariant, details: details.into() })
 }
+
+/// A time in ns as text, such as `1.250 s`.
+pub fn seconds(ns: u64) -> String {
+    format!("{}.{:03} s", ns / 1_000_000_000, ns / 1_000_000 % 1_000)
+}

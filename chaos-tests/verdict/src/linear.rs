@@ -27,6 +27,8 @@ pub mod settings;
 pub mod topics;
 
 pub use history::{CallHistory, Report};
+
+use crate::seconds;
 use std::{collections::BTreeSet, fmt::Debug};
 
 /// An object and the effect of calls on its state. Every operation either reads or writes the whole
@@ -280,10 +282,6 @@ impl<M: Model> Search<'_, M> {
             unknown.join(", ")
         )
     }
-}
-
-fn seconds(ns: u64) -> String {
-    format!("{:.3} s", ns as f64 / 1e9)
 }
 
 #[cfg(test)]

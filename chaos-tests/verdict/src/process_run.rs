@@ -1,18 +1,20 @@
 //! Checks a run with real processes, from the logs of the workers and the final state of the
 //! cluster.
 
+mod anomalies;
+
 use crate::{
     InvariantViolation,
     belief::{self, Belief, BeliefViolation},
-    durable::CommitChecker,
     linear::{
-        Report,
+        Report, STEPS,
         history::{CallHistory, CallId},
         offsets::{OffsetOp, Offsets, Value},
     },
     takeovers::{self, Takeover},
     worker_log::{OffsetResult, WorkerLog, WorkerRecord},
 };
+use anomalies::RUN_END;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The result of a run.
@@ -77,17 +79,19 @@ fn check(
         let at = match &violation {
             BeliefViolation::TwoOwners { second, .. }
             | BeliefViolation::TokenNotGreater { second, .. } => second.from,
-            BeliefViolation::WithoutGrant { .. } => u64::MAX,
+            BeliefViolation::WithoutGrant { at, .. } => *at,
         };
         let details = violation.to_string();
         report.add_violation(at, InvariantViolation { invariant: violation.invariant(), details });
     }
-    let mut commits = CommitChecker::default();
+    // Each partition's greatest acknowledged offset, and the time of the acknowledgement.
+    let mut newest: BTreeMap<&str, (i64, u64)> = BTreeMap::new();
     for r in processes.iter().flat_map(|p| &p.records) {
         match r {
             WorkerRecord::Acked { at, partition, offset, .. } => {
                 report.acks.push(*at);
-                commits.acked(partition, *offset);
+                let commit = newest.entry(partition).or_insert((*offset, *at));
+                *commit = (*offset, *at).max(*commit);
             }
             WorkerRecord::Fenced { member, why, .. } => {
                 report.fenced.push(format!("{member} {why}"))
@@ -101,17 +105,28 @@ fn check(
             | WorkerRecord::CallAnswered { .. } => {}
         }
     }
-    for details in final_offsets.iter().flat_map(|offsets| commits.lost("", offsets)) {
-        report.violations.push(InvariantViolation { invariant: "durable", details });
+    let mut lost = BTreeSet::new();
+    for (&partition, &(offset, at)) in &newest {
+        let Some(stored) = final_offsets.map(|all| all.get(partition).copied()) else { break };
+        if stored < Some(offset) {
+            report.violations.push(anomalies::explain_loss(partition, stored, offset, at));
+            lost.insert(partition);
+        }
     }
-    for history in histories(processes, final_offsets).into_values() {
-        let (extent, result) = history.check();
-        if let Err(violation) = result {
-            report.add_violation(extent.broke.unwrap_or(u64::MAX), violation);
+    for (partition, history) in histories(processes, final_offsets) {
+        let (extent, result) = history.check_and_explain(STEPS, |_, calls, index, _| {
+            anomalies::explain(partition, calls, &calls[index])
+        });
+        let at = extent.broke.unwrap_or(u64::MAX);
+        let is_reported = at >= RUN_END && lost.contains(partition);
+        if let Err(violation) = result
+            && !is_reported
+        {
+            report.add_violation(at, violation);
         }
         report.linearizability += extent;
     }
-    report.committed = commits.acked_partitions();
+    report.committed = newest.len();
     report.acks.sort_unstable();
     report
 }
@@ -167,7 +182,7 @@ fn histories<'a>(
     for partition in partitions {
         let found = final_offsets.get(partition).map(|offset| Value::of(*offset));
         let history = histories.entry(partition).or_default();
-        let call = history.begin_call(u64::MAX - 1, partition, OffsetOp::Fetch { found });
+        let call = history.begin_call(RUN_END, partition, OffsetOp::Fetch { found });
         history.complete_call(call, u64::MAX);
     }
     histories
@@ -239,7 +254,9 @@ mod tests {
             report.violations,
             [InvariantViolation {
                 invariant: "durable",
-                details: "t:0: 7 was acknowledged, but Some(6) is stored at the end".into()
+                details: "t:0: the commit of offset 7 was acknowledged at 0.000 s but lost, and \
+                          the run ended with offset 6"
+                    .into()
             }]
         );
     }

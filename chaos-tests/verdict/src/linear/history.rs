@@ -68,6 +68,18 @@ impl<K: Ord + Clone + Debug, M: Model> CallHistory<K, M> {
     }
     /// The same with another limit of steps for each object.
     pub fn check_within(&self, steps: usize) -> (Report, CheckResult) {
+        self.check_and_explain(steps, |object, _, _, why| InvariantViolation {
+            invariant: "linearizable",
+            details: format!("{object:?}: {why}"),
+        })
+    }
+    /// The same with the caller's words for a violation. `explain` gets the object, its calls, the
+    /// index of the call that no order explains, and the state of the search as text.
+    pub fn check_and_explain(
+        &self,
+        steps: usize,
+        explain: impl Fn(&K, &[RecordedCall<M::Op>], usize, &str) -> InvariantViolation,
+    ) -> (Report, CheckResult) {
         let counted = || self.calls.iter().filter(|c| c.2);
         let mut by: BTreeMap<&K, Vec<RecordedCall<M::Op>>> = BTreeMap::new();
         for (scope, ..) in counted() {
@@ -105,10 +117,7 @@ impl<K: Ord + Clone + Debug, M: Model> CallHistory<K, M> {
                     };
                     if report.broke.is_none_or(|b| at < b) {
                         report.broke = Some(at);
-                        found = Some(InvariantViolation {
-                            invariant: "linearizable",
-                            details: format!("{object:?}: {why}"),
-                        });
+                        found = Some(explain(object, &calls, call, &why));
                     }
                 }
             }
