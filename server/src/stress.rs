@@ -7,14 +7,20 @@
 //! | `faults` | injects one fault and undoes it |
 //! | `run` | the state of a run, and waiting for its progress |
 //! | `groups` | creates, reads and deletes the groups |
-//! | `monitor` | watches whether the nodes are ready |
+//! | `monitor` | watches whether the nodes are ready, and belong to one cluster |
+//! | `node_exit` | tells a temporary node's crash from a problem of this machine |
 //! | `workers` | starts and stops the workers, and reads their records |
 //! | `worker` | the worker process |
+//! | `availability` | the healthy workers' lost leases and stalls |
+//! | `figures` | other measurements |
 //! | `outcome` | the verdict, as text, JSON and a timeline |
 
+mod availability;
 mod faults;
+mod figures;
 mod groups;
 mod monitor;
+mod node_exit;
 mod options;
 mod outcome;
 mod run;
@@ -26,7 +32,6 @@ pub use options::{HELP, Options};
 
 use crate::{
     data_dir::random_bytes,
-    demo,
     dev::{node, ports::Ports},
     signals,
 };
@@ -106,14 +111,17 @@ fn test_cluster(options: &Options, seed: u64, id: &str, dir: &Path) -> Result<Ou
     let stop = signals::stop_signals()?;
     let ports = options.is_temporary().then(|| Ports::pick(NODES)).transpose()?;
     let servers = ports.as_ref().map_or(&options.servers, |ports| &ports.http);
-    let api = demo::api(servers, options.security.clone())?.quiet();
-    let monitor = Monitor::start(servers, &options.security)?;
+    let credentials = options.security.credentials()?;
+    let api = groups::connect(servers, &options.security, &credentials)?;
+    let monitor = Monitor::start(servers, &credentials)?;
     let mut run = Run::new(options, dir, stop, monitor);
     if let Some(ports) = &ports {
         options.print_progress(&format!("starting a temporary cluster at {}", servers.join(",")));
         run.start_nodes(node::nodes(dir, ports)?)?;
+    } else {
+        run.monitor.check_addresses()?;
     }
-    let groups = Groups::choose(&api, options, id)?;
+    let groups = Groups::choose(&api, options, &credentials, id)?;
     options.print_progress(&format!(
         "seed {seed}: {} workers share {} keys in {} of {} shards for about {} s",
         options.workers,
@@ -127,13 +135,15 @@ fn test_cluster(options: &Options, seed: u64, id: &str, dir: &Path) -> Result<Ou
         options.print_progress(&format!("if this process is killed, clean up with: {command}"));
     }
 
-    let steps = schedule::draw(options, seed);
+    let steps = schedule::draw(options, seed, groups.lease());
     let result = groups.create().and_then(|()| {
-        run.start_workers(Workload::new(&groups, options.rate), groups.session)?;
+        let workload = Workload::new(&groups, options.rate, credentials.token);
+        run.start_workers(workload, groups.session)?;
         faults::inject_all(&mut run, &steps, options.duration)
     });
     run.findings.doubts.extend(result.err().map(|error| format!("{error:#}")));
     let (logs, offsets) = run.finish(&groups);
     let leftovers = if options.is_temporary() { Vec::new() } else { groups.delete() };
-    Ok(Outcome::judge(std::mem::take(&mut run.findings), logs, offsets.as_ref(), leftovers))
+    let findings = std::mem::take(&mut run.findings);
+    Ok(Outcome::judge(options, findings, logs, offsets.as_ref(), leftovers))
 }

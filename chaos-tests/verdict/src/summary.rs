@@ -1,7 +1,7 @@
 //! The verdict that ends a run with real processes.
 
 use crate::InvariantViolation;
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 /// The text lists at most this many violations.
 const LISTED_MAX: usize = 10;
@@ -40,9 +40,12 @@ pub struct Summary {
     pub faults: u64,
     pub grants: u64,
     pub commits: u64,
+    /// The details of a violation that concerns one key have the form `KEY: sentence`.
     pub violations: Vec<InvariantViolation>,
     /// Why the run cannot pass, even without a violation.
     pub doubts: Vec<String>,
+    /// Further findings, as the lines above the verdict.
+    pub findings: Vec<String>,
 }
 
 impl Summary {
@@ -56,29 +59,43 @@ impl Summary {
         }
     }
 
-    fn count(&self, invariants: &[&str]) -> usize {
-        self.violations.iter().filter(|found| invariants.contains(&found.invariant)).count()
+    /// The number of keys that violate one of these invariants. A check reports only the first of
+    /// a key's lost commits, so the number of violations would mean nothing.
+    fn count_keys(&self, invariants: &[&str]) -> usize {
+        let keys: BTreeSet<&str> = self
+            .violations
+            .iter()
+            .filter(|found| invariants.contains(&found.invariant))
+            .map(|found| found.details.rsplit_once(": ").map_or(&*found.details, |(key, _)| key))
+            .collect();
+        keys.len()
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let unit = self.unit;
-        writeln!(f, "{:>8}  faults", self.faults)?;
+        writeln!(f, "{:>8}  faults injected", self.faults)?;
         writeln!(f, "{:>8}  grants of a {unit}", self.grants)?;
         writeln!(f, "{:>8}  acknowledged commits", self.commits)?;
-        writeln!(f, "{:>8}  times a {unit} had two owners", self.count(&["one-believer"]))?;
-        writeln!(f, "{:>8}  fencing tokens out of order", self.count(&["fencing"]))?;
-        let lost = self.count(&["durable", "linearizable"]);
-        writeln!(f, "{lost:>8}  lost commits or stale reads")?;
+        for (invariants, what) in [
+            (&["one-believer"][..], "a second owner"),
+            (&["fencing"], "an old fencing token granted or accepted"),
+            (&["durable", "linearizable"], "a lost commit or stale read"),
+        ] {
+            writeln!(f, "{:>8}  {unit}s with {what}", self.count_keys(invariants))?;
+        }
         for violation in self.violations.iter().take(LISTED_MAX) {
-            writeln!(f, "violation: {violation}")?;
+            writeln!(f, "violation: {}", violation.details)?;
         }
         if self.violations.len() > LISTED_MAX {
-            writeln!(f, "and {} more", self.violations.len() - LISTED_MAX)?;
+            writeln!(f, "violations not listed: {}", self.violations.len() - LISTED_MAX)?;
         }
         for doubt in &self.doubts {
             writeln!(f, "incomplete: {doubt}")?;
+        }
+        for finding in &self.findings {
+            writeln!(f, "{finding}")?;
         }
         write!(f, "verdict: {}", self.verdict().name())
     }
@@ -94,11 +111,20 @@ mod tests {
         assert_eq!(summary.verdict().exit_code(), 0);
         summary.doubts.push("interrupted".into());
         assert_eq!(summary.verdict().exit_code(), 1);
-        let violation = InvariantViolation { invariant: "one-believer", details: "a, b".into() };
+        let violation = InvariantViolation { invariant: "one-believer", details: "k: a, b".into() };
         summary.violations = vec![violation; 12];
         assert_eq!(summary.verdict().exit_code(), 3);
         let text = summary.to_string();
-        assert!(text.contains(" 12  times a key had two owners\n       0  fencing"), "{text}");
-        assert!(text.ends_with("and 2 more\nincomplete: interrupted\nverdict: violated"), "{text}");
+        assert!(text.ends_with("listed: 2\nincomplete: interrupted\nverdict: violated"), "{text}");
+    }
+
+    #[test]
+    fn a_key_counts_once_however_many_checks_report_it() {
+        let violations = [("durable", "k: x"), ("linearizable", "k: y"), ("durable", "l: x")]
+            .map(|(invariant, details)| InvariantViolation { invariant, details: details.into() });
+        let summary = Summary { unit: "key", violations: violations.into(), ..Summary::default() };
+        let text = summary.to_string();
+        assert!(text.contains(" 0  keys with a second owner\n"), "{text}");
+        assert!(text.contains(" 2  keys with a lost commit or stale read\n"), "{text}");
     }
 }

@@ -28,6 +28,15 @@ pub struct Span {
     pub end: String,
 }
 
+/// A result besides the verdict.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    pub title: String,
+    pub text: String,
+    /// It stands out, and the page is not green even if the run has passed.
+    pub is_warning: bool,
+}
+
 /// The data of the charts.
 #[derive(Clone, Debug, Default)]
 pub struct Timeline {
@@ -37,6 +46,11 @@ pub struct Timeline {
     pub broken: Option<(Ms, String)>,
     /// Why a run without a violation is inconclusive.
     pub doubts: Vec<String>,
+    pub findings: Vec<Finding>,
+    /// When the last fault before the violation was injected. The last moments include it.
+    pub last_fault: Option<Ms>,
+    /// The page speaks of keys and workers, names no invariant, and omits no event.
+    pub is_for_operators: bool,
     open: BTreeMap<(String, String, u64), Ms>,
 }
 
@@ -89,6 +103,16 @@ impl Timeline {
         page::page(self, about)
     }
 
+    /// What a row stands for.
+    fn unit(&self) -> &'static str {
+        if self.is_for_operators { "key" } else { "partition" }
+    }
+
+    /// What a bar stands for.
+    fn owner(&self) -> &'static str {
+        if self.is_for_operators { "worker" } else { "member" }
+    }
+
     fn end(&self) -> Ms {
         self.spans
             .iter()
@@ -112,6 +136,7 @@ struct Focus {
     group: Option<String>,
     /// Nodes, groups and topics that the description names.
     names: Vec<String>,
+    is_for_operators: bool,
 }
 
 impl Focus {
@@ -138,10 +163,11 @@ impl Focus {
             rows,
             group,
             names: named_objects(what),
+            is_for_operators: t.is_for_operators,
         })
     }
     /// The start of the last moments: shortly before the last affected member appeared, between 1.5
-    /// s and 6 s before the violation.
+    /// s and 6 s before the violation, or earlier to include the last fault.
     fn from(&self, t: &Timeline, lines: &[(Ms, String)]) -> Ms {
         let first = |w: &String| {
             lines
@@ -151,7 +177,9 @@ impl Focus {
                 .or_else(|| t.spans.iter().filter(|s| s.who == *w).map(|s| s.from).min())
         };
         let latest = self.who.iter().filter_map(first).max().unwrap_or(0);
-        self.at.saturating_sub(((self.at.saturating_sub(latest)) * 5 / 4).clamp(1_500, 6_000))
+        let length = (self.at.saturating_sub(latest) * 5 / 4).clamp(1_500, 6_000);
+        let before_fault = t.last_fault.map_or(Ms::MAX, |at| at.saturating_sub(500));
+        self.at.saturating_sub(length).min(before_fault)
     }
 }
 

@@ -45,6 +45,22 @@ pub enum WorkerRecord {
     CallAnswered { at: u64, member: String, call: u64, partition: String, result: OffsetResult },
 }
 
+impl WorkerRecord {
+    pub fn member(&self) -> &str {
+        match self {
+            WorkerRecord::Grant { member, .. }
+            | WorkerRecord::Stop { member, .. }
+            | WorkerRecord::Lease { member, .. }
+            | WorkerRecord::Use { member, .. }
+            | WorkerRecord::Fenced { member, .. }
+            | WorkerRecord::Acked { member, .. }
+            | WorkerRecord::CommitSent { member, .. }
+            | WorkerRecord::FetchSent { member, .. }
+            | WorkerRecord::CallAnswered { member, .. } => member,
+        }
+    }
+}
+
 /// The response to a commit or fetch for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetResult {

@@ -1,6 +1,7 @@
 //! Injects the faults one at a time. Each is undone, even if the run is interrupted.
 
 use super::{
+    availability::Freeze,
     outcome::EventKind,
     run::{Run, kill_nodes},
     schedule::{Fault, Step, Target},
@@ -72,6 +73,7 @@ fn report_worker(run: &mut Run, verb: &str, position: usize) {
 }
 
 /// Kills one worker, and freezes another until the keys of both have committed under new owners.
+/// The resumed worker then tries to commit under its old fencing tokens.
 fn take_over(run: &mut Run, killed: usize, frozen: usize) -> Result<()> {
     let is_balanced = |run: &Run| {
         run.workers.current.iter().all(|worker| worker.keys.len() >= run.workers.workload.groups)
@@ -80,16 +82,23 @@ fn take_over(run: &mut Run, killed: usize, frozen: usize) -> Result<()> {
     report_worker(run, "kill", killed);
     run.workers.stop(once(killed), libc::SIGKILL);
     report_worker(run, "freeze", frozen);
+    let frozen_at = run.workers.now();
     run.workers.current[frozen].signal(libc::SIGSTOP);
     let moved = wait_for_new_owners(run, killed, frozen);
+    let worker = run.workers.current[frozen].name.clone();
+    let time = frozen_at..run.workers.now();
+    run.findings.freezes.push(Freeze { worker: worker.clone(), time });
     run.workers.current[frozen].signal(libc::SIGCONT);
     let Some(keys) = moved? else {
         // It is a violation only if they stay idle without the fault.
         run.wait_for_recovery()?;
         bail!("the keys of the killed and the frozen worker did not move within three sessions");
     };
-    let name = &run.workers.current[frozen].name;
-    run.report(EventKind::Recovery, format!("their {keys} keys have moved; resume worker {name}"));
+    run.workers.current[frozen].order_stale_commits();
+    run.report(
+        EventKind::Recovery,
+        format!("their {keys} keys have moved; resume worker {worker}"),
+    );
     Ok(())
 }
 
@@ -131,6 +140,9 @@ fn signal_node(node: &Node, signal: i32) {
 fn restart_nodes(run: &mut Run, indices: Range<usize>, downtime: Duration) -> Result<()> {
     kill_nodes(&mut run.nodes[indices.clone()]);
     let slept = run.sleep_until(Instant::now() + downtime);
+    if slept.is_ok() {
+        run.monitor.record_outage(downtime);
+    }
     run.nodes[indices].iter_mut().try_for_each(Node::start)?;
     slept.and_then(|()| run.wait_for_nodes())
 }

@@ -1,12 +1,16 @@
 //! The groups of a run. Group `n` is on shard `n`, and the keys are dealt to the groups in turn.
 
 use super::Options;
-use crate::demo;
 use anyhow::{Context, Result, bail};
 use baton_api_types::{ClusterView, KeysPatch, NewKey, OffsetsResponse};
-use baton_cli::{Api, Exit, Failure, Security, print_error, print_note, text::shell_word};
-use baton_client::http::{Method, escape};
-use baton_coordinator::shard::shard_of;
+use baton_cli::{
+    Api, Connection, Exit, Failure, Format, Security, print_error, print_note, text::shell_word,
+};
+use baton_client::{
+    Credentials,
+    http::{Method, escape},
+};
+use baton_coordinator::{shard::shard_of, types::config::lease_ms};
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
@@ -22,6 +26,18 @@ pub fn key_label(group: usize, partition: i32) -> String {
     format!("g{group}/key-{partition}")
 }
 
+/// The group and the partition of a [`key_label`].
+pub fn parse_key_label(label: &str) -> Option<(usize, i32)> {
+    let (group, partition) = label.strip_prefix('g')?.split_once("/key-")?;
+    Some((group.parse().ok()?, partition.parse().ok()?))
+}
+
+pub fn connect(servers: &[String], security: &Security, credentials: &Credentials) -> Result<Api> {
+    let connection =
+        Connection { servers: servers.to_vec(), security: security.clone(), output: Format::Table };
+    Ok(Api::with_credentials(connection, credentials.clone())?.quiet())
+}
+
 pub struct Groups {
     api: Api,
     /// Pins the cluster's id.
@@ -34,11 +50,16 @@ pub struct Groups {
 
 impl Groups {
     /// Chooses unused names, and checks that the groups could be deleted. Changes nothing.
-    pub fn choose(api: &Api, options: &Options, id: &str) -> Result<Groups> {
+    pub fn choose(
+        api: &Api,
+        options: &Options,
+        credentials: &Credentials,
+        id: &str,
+    ) -> Result<Groups> {
         let cluster: ClusterView = api.get("/v1/cluster")?;
         let cluster_id = cluster.cluster_id.context("the cluster has not formed yet")?;
         let security = Security { cluster: Some(cluster_id), ..options.security.clone() };
-        let api = demo::api(&api.servers, security.clone())?.quiet();
+        let api = connect(&api.servers, &security, credentials)?;
         let shards = cluster.shards.len() as u16;
         let size = options.size(shards.into())?;
         let name_on = |shard: u16| {
@@ -60,6 +81,10 @@ impl Groups {
         let session = config["consumer.session.timeout.ms"].as_u64().map(Duration::from_millis);
         let session = session.context("the cluster reports no session timeout")?;
         Ok(Groups { api, security, names, keys: size.keys, shards, session })
+    }
+
+    pub fn lease(&self) -> Duration {
+        Duration::from_millis(lease_ms(self.session.as_millis() as u64))
     }
 
     pub fn create(&self) -> Result<()> {
@@ -112,18 +137,21 @@ impl Groups {
     }
 
     pub fn delete_command(&self, names: &[String]) -> String {
-        let words = [&self.connection_options(), &["--".to_string()][..], names].concat();
+        let mut words = self.connection_options();
+        let token_file = self.security.token_file.as_ref();
+        words.extend(token_file.map(|file| format!("--token-file={}", file.display())));
+        words.push("--".into());
+        words.extend_from_slice(names);
         let words: Vec<String> = words.iter().map(|word| shell_word(word)).collect();
         format!("baton group delete --keys --yes {}", words.join(" "))
     }
 
-    /// The options with which another command reaches this cluster.
+    /// The options with which another command reaches this cluster, apart from the API token.
     pub fn connection_options(&self) -> Vec<String> {
-        let Security { ca, token_file, cluster } = &self.security;
+        let Security { ca, cluster, .. } = &self.security;
         let mut options = vec![format!("--servers={}", self.api.servers.join(","))];
         options.extend(cluster.iter().map(|id| format!("--cluster={id}")));
         options.extend(ca.iter().map(|file| format!("--ca={}", file.display())));
-        options.extend(token_file.iter().map(|file| format!("--token-file={}", file.display())));
         options
     }
 }

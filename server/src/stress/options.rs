@@ -6,9 +6,10 @@ use std::{path::PathBuf, time::Duration};
 
 /// The text below the options.
 pub const HELP: &str = "Without --servers, it starts three nodes, and kills, freezes and restarts \
-    nodes and workers. With --servers, it creates new groups, injures only its own workers, and \
-    deletes the groups afterwards. Faults that you inject into your nodes, by hand or with --fault, \
-    affect EVERY group of the cluster.\n\n\
+    nodes and workers. With --servers, it creates new groups, injects faults only into its own \
+    workers, and deletes the groups afterwards. Faults that you inject into your nodes, by hand or \
+    with --fault, affect EVERY group of the cluster. To test failover, keep a node down for longer \
+    than a lease, and add --require-availability.\n\n\
     Exit codes: 0 passed, 1 inconclusive or failed to start, 2 usage error, 3 violated, 5 no quorum \
     at the start";
 
@@ -53,6 +54,9 @@ pub struct Options {
     /// repeated. Each runs once, in order, when all nodes are ready
     #[arg(long = "fault", value_name = "COMMAND", requires = "servers", value_parser = NonEmptyStringValueParser::new())]
     pub faults: Vec<String>,
+    /// Exit with code 1 if a worker loses a lease, unless the test has killed or frozen it
+    #[arg(long)]
+    pub require_availability: bool,
     /// The names of the new groups start with this text
     #[arg(long, value_name = "TEXT", default_value = "stress-")]
     pub prefix: String,

@@ -1,6 +1,11 @@
 //! Judges a finished run, and presents the result as text, JSON and a timeline.
 
-use super::groups::Offsets;
+use super::{
+    Options,
+    availability::{Availability, Freeze, worker_of},
+    figures::Figures,
+    groups::Offsets,
+};
 use baton_client::clock::MS;
 use baton_verdict::{
     InvariantViolation,
@@ -12,10 +17,7 @@ use baton_verdict::{
 };
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-};
+use std::{collections::BTreeSet, path::Path, time::Duration};
 
 #[derive(Clone, Copy, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -39,10 +41,14 @@ pub struct Findings {
     pub events: Vec<Event>,
     pub violations: Vec<InvariantViolation>,
     pub doubts: Vec<String>,
+    pub freezes: Vec<Freeze>,
+    pub longest_node_outage: Duration,
+    pub lease: Duration,
 }
 
 pub struct Outcome {
     summary: Summary,
+    availability: Availability,
     figures: Figures,
     events: Vec<Event>,
     timeline: Timeline,
@@ -51,12 +57,18 @@ pub struct Outcome {
 
 impl Outcome {
     pub fn judge(
+        options: &Options,
         findings: Findings,
         mut logs: Vec<WorkerLog>,
         offsets: Option<&Offsets>,
         leftover_groups: Vec<String>,
     ) -> Outcome {
-        let Findings { events, violations, mut doubts } = findings;
+        let Findings { events, violations, mut doubts, freezes, longest_node_outage, lease } =
+            findings;
+        let availability = Availability::measure(&logs, &freezes, longest_node_outage, lease);
+        if options.require_availability && availability.lost_leases > 0 {
+            doubts.push("--require-availability is set, and a healthy worker lost a lease".into());
+        }
         logs.iter_mut().for_each(remove_late_grants);
         let report = match offsets {
             Some(offsets) => check_run(&logs, offsets),
@@ -65,6 +77,7 @@ impl Outcome {
         for key in &report.linearizability.undecided {
             doubts.push(format!("too many commits to check their order: {key}"));
         }
+        let findings = availability.findings();
         let summary = Summary {
             unit: "key",
             faults: events.iter().filter(|event| event.kind == EventKind::Fault).count() as u64,
@@ -72,6 +85,10 @@ impl Outcome {
             commits: report.acks.len() as u64,
             violations: [report.violations, violations].concat(),
             doubts,
+            findings: findings
+                .iter()
+                .map(|finding| format!("{}: {}", finding.title.to_lowercase(), finding.text))
+                .collect(),
         };
 
         let end = logs.iter().filter_map(|log| log.killed_at).max().unwrap_or(0);
@@ -84,9 +101,16 @@ impl Outcome {
         let at_end = summary.violations.first().map(|violation| (end, violation.clone()));
         let first = report.first_violation.or(at_end);
         timeline.broken = first.map(|(at, violation)| (at / MS, violation.to_string()));
+        timeline.last_fault = timeline.broken.as_ref().and_then(|(broken_at, _)| {
+            let mut faults = events.iter().filter(|event| event.kind == EventKind::Fault);
+            faults.rfind(|fault| fault.at_ms <= *broken_at).map(|fault| fault.at_ms)
+        });
         timeline.doubts.clone_from(&summary.doubts);
+        timeline.findings = findings;
+        timeline.is_for_operators = true;
         Outcome {
             summary,
+            availability,
             figures: Figures::measure(&logs, end),
             events,
             timeline,
@@ -99,14 +123,12 @@ impl Outcome {
     }
 
     pub fn text(&self, logs: Option<&Path>) -> String {
-        let Figures { lost_leases, commit_median_ms, commit_p99_ms, longest_stall_ms } =
-            self.figures;
+        let Figures { commit_median_ms, commit_p99_ms, fenced_commits, .. } = self.figures;
         let logs = logs.map(|dir| format!("the logs are in {}\n", dir.display()));
         format!(
-            "{}\ncommits took {commit_median_ms:.1} ms (median) and {commit_p99_ms:.0} ms (p99); \
-             longest stall {:.1} s; lost leases {lost_leases}\n{}",
+            "{}\ncommits took {commit_median_ms:.1} ms (median) and {commit_p99_ms:.0} ms (p99)\n\
+             {fenced_commits:>8}  commits refused for an old fencing token\n{}",
             logs.unwrap_or_default(),
-            longest_stall_ms as f64 / 1e3,
             self.summary
         )
     }
@@ -119,6 +141,7 @@ impl Outcome {
             .collect();
         json!({
             "verdict": self.verdict().name(),
+            "availability": self.availability,
             "seed": seed,
             "violations": violations,
             "incomplete": doubts,
@@ -164,7 +187,7 @@ fn span(belief: &Belief) -> Span {
     };
     Span {
         row: belief.partition.clone(),
-        who: belief.member.rsplit('/').next().unwrap_or_default().into(),
+        who: worker_of(&belief.member).into(),
         token: belief.token,
         from: belief.from / MS,
         to: belief.to / MS,
@@ -172,87 +195,5 @@ fn span(belief: &Belief) -> Span {
     }
 }
 
-/// Measurements that do not affect the verdict.
-#[derive(Serialize)]
-struct Figures {
-    /// A worker has one lease in each group.
-    lost_leases: usize,
-    commit_median_ms: f64,
-    commit_p99_ms: f64,
-    /// The longest time in which one key had no acknowledged commit.
-    longest_stall_ms: u64,
-}
-
-impl Figures {
-    fn measure(logs: &[WorkerLog], end: u64) -> Figures {
-        let mut lost_leases = BTreeSet::new();
-        let mut sent = BTreeMap::new();
-        let mut latencies = Vec::new();
-        let mut acks: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-        for record in logs.iter().flat_map(|log| &log.records) {
-            match record {
-                WorkerRecord::Fenced { at, member, .. } => drop(lost_leases.insert((member, at))),
-                WorkerRecord::CommitSent { at, partition, offset, .. } => {
-                    sent.insert((partition, offset), at);
-                }
-                WorkerRecord::Acked { at, partition, offset, .. } => {
-                    latencies.extend(sent.remove(&(partition, offset)).map(|sent| at - sent));
-                    acks.entry(partition).or_insert_with(|| vec![end]).push(*at);
-                }
-                _ => {}
-            }
-        }
-        latencies.sort_unstable();
-        let percentile = |percent: usize| {
-            let nanos = latencies.get(latencies.len() * percent / 100);
-            nanos.map_or(0.0, |nanos| (nanos / 1_000) as f64 / 1e3)
-        };
-        let stalls = acks.into_values().filter_map(|mut times| {
-            times.sort_unstable();
-            times.windows(2).map(|pair| pair[1] - pair[0]).max()
-        });
-        Figures {
-            lost_leases: lost_leases.len(),
-            commit_median_ms: percentile(50),
-            commit_p99_ms: percentile(99),
-            longest_stall_ms: stalls.max().unwrap_or(0) / MS,
-        }
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn judge(workers: &[&str], offsets: Option<&Offsets>) -> Outcome {
-        let log = |lines: &&str| WorkerLog {
-            records: lines.split(", ").map(|line| line.parse().unwrap()).collect(),
-            killed_at: Some(20 * MS),
-        };
-        Outcome::judge(Findings::default(), workers.iter().map(log).collect(), offsets, Vec::new())
-    }
-
-    #[test]
-    fn a_frozen_worker_is_a_second_owner_only_if_it_uses_the_key() {
-        let successor = "lease 110 b 900, grant 120 b k 2";
-        for frozen in ["lease 0 a 100, grant 5 a k 1", "lease 0 a 100, grant 300 a k 1"] {
-            assert_eq!(judge(&[frozen, successor], None).verdict(), Verdict::Passed);
-            let outcome = judge(&[&format!("{frozen}, use 301 a k 1"), successor], None);
-            assert!(outcome.text(None).contains(" 1  times a key had two owners"));
-            assert!(outcome.html(1, String::new()).contains("Violated"));
-        }
-    }
-
-    #[test]
-    fn a_commit_is_lost_only_if_a_read_misses_it() {
-        let commit =
-            "commit 1000000 a 1 k 5 1 7, response 3000000 a 1 k accepted, acked 3000000 a k 5 7";
-        let json = judge(&[commit], None).json(1, None);
-        assert_eq!(json["verdict"], "passed");
-        assert_eq!(json["figures"]["commit_median_ms"], 2.0);
-        assert_eq!(json["figures"]["longest_stall_ms"], 17);
-        assert_eq!(judge(&[commit], Some(&Offsets::new())).verdict(), Verdict::Violated);
-        let fetch = "fetch 4000000 b 1 k, response 5000000 b 1 k none";
-        assert_eq!(judge(&[commit, fetch], None).timeline.broken.unwrap().0, 5);
-    }
-}
+pub mod tests;

@@ -5,9 +5,10 @@ use super::{
     Options,
     groups::{Groups, Offsets, key_label},
     monitor::Monitor,
+    node_exit,
     outcome::{Event, EventKind, Findings},
     worker::Workload,
-    workers::Workers,
+    workers::{Commit, Workers},
 };
 use crate::{
     child::{describe_exit, tail},
@@ -16,9 +17,8 @@ use crate::{
 use anyhow::{Result, bail};
 use baton_cli::text::printable;
 use baton_client::clock::MS;
-use baton_verdict::{InvariantViolation, worker_log::WorkerLog};
+use baton_verdict::{InvariantViolation, seconds, worker_log::WorkerLog};
 use std::{
-    os::unix::process::ExitStatusExt,
     path::Path,
     sync::mpsc::Receiver,
     time::{Duration, Instant},
@@ -96,7 +96,7 @@ impl<'a> Run<'a> {
             bail!("interrupted by {signal}");
         }
         // This is how the faults that the user injects reach the timeline.
-        if self.monitor.update() && !self.options.is_temporary() {
+        if self.monitor.update()? && !self.options.is_temporary() {
             match self.monitor.problem.clone() {
                 Some(problem) => self.report(EventKind::Outage, problem),
                 None => self.report(EventKind::Recovery, "all nodes are ready".into()),
@@ -111,13 +111,12 @@ impl<'a> Run<'a> {
             let Some(child) = &mut node.child else { continue };
             let Some(status) = child.try_wait()? else { continue };
             node.child = None;
-            let details = format!("node {} {}", node.id, describe_exit(status));
-            if status.success() || status.signal() == Some(libc::SIGKILL) {
-                bail!("node {} was stopped by another process", node.id);
+            if let Some(cause) = node_exit::local_cause(node, status) {
+                bail!("node {} is down for a reason outside Baton: {cause}", node.id);
             }
-            let text = format!("{details}; its log ends with:\n{}", tail(&node.log));
-            self.findings.violations.push(InvariantViolation { invariant: "panic", details });
-            bail!(text);
+            self.findings.violations.push(node_exit::crash(node.id, status, self.workers.now()));
+            let exit = describe_exit(status);
+            bail!("node {} {exit}; its log ends with:\n{}", node.id, tail(&node.log));
         }
         Ok(())
     }
@@ -176,10 +175,10 @@ impl<'a> Run<'a> {
         if self.wait_for(|run| run.idle_keys(since).is_empty())? {
             return Ok(());
         }
-        let seconds = (3 * self.session).as_secs();
+        let now = self.workers.now();
         for key in self.idle_keys(since) {
-            let details = format!("{key}: no commit for {seconds} s, although all nodes are ready");
-            self.findings.violations.push(InvariantViolation { invariant: "live", details });
+            let last = self.workers.commits.get(&key);
+            self.findings.violations.push(idle_key(&key, last, now, 3 * self.session));
         }
         bail!("the run ended because keys did not recover");
     }
@@ -199,6 +198,8 @@ impl<'a> Run<'a> {
         let nodes = self.watch_nodes();
         let errors = [logs.as_ref().err(), offsets.as_ref().err(), nodes.as_ref().err()];
         self.findings.doubts.extend(errors.iter().flatten().map(|error| format!("{error:#}")));
+        self.findings.longest_node_outage = self.monitor.longest_outage;
+        self.findings.lease = groups.lease();
         (logs.unwrap_or_default(), offsets.ok())
     }
 }
@@ -207,6 +208,27 @@ impl Drop for Run<'_> {
     fn drop(&mut self) {
         kill_nodes(&mut self.nodes);
     }
+}
+
+/// The violation by a key that has not recovered, although all nodes were ready for `ready_for`.
+pub fn idle_key(
+    key: &str,
+    last: Option<&Commit>,
+    now: u64,
+    ready_for: Duration,
+) -> InvariantViolation {
+    let last = match last {
+        Some(Commit { token, began, .. }) => {
+            format!("since its commit at {} under fencing token {token}", seconds(*began))
+        }
+        None => "since the start".into(),
+    };
+    let details = format!(
+        "{key}: at {}, it had made no progress {last}, although all nodes had been ready for {} s",
+        seconds(now),
+        ready_for.as_secs()
+    );
+    InvariantViolation { invariant: "live", details }
 }
 
 /// Kills the nodes at the same moment, and waits for their exit.

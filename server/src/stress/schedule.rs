@@ -1,7 +1,8 @@
 //! Draws the faults of a run from its seed.
 //!
 //! Each minute begins with a takeover. The nodes are spared until it is over, because a new leader
-//! restarts all sessions. The other faults follow in random order.
+//! restarts all sessions. The other faults follow in random order. One of them keeps a leader down
+//! for longer than a lease, so that the workers keep their leases only if the cluster fails over.
 
 use super::{NODES, Options};
 use std::time::Duration;
@@ -33,7 +34,7 @@ pub enum Target {
 /// A fault and its earliest start. It waits until the keys have recovered from the previous fault.
 pub type Step = (Duration, Fault);
 
-pub fn draw(options: &Options, seed: u64) -> Vec<Step> {
+pub fn draw(options: &Options, seed: u64, lease: Duration) -> Vec<Step> {
     let mut random = Random(seed);
     let workers = options.workers as usize;
     let mut steps = Vec::new();
@@ -44,7 +45,7 @@ pub fn draw(options: &Options, seed: u64) -> Vec<Step> {
         let mut faults: Vec<_> =
             (0..3).map(|_| Fault::RestartWorker(random.below(workers))).collect();
         if options.is_temporary() {
-            faults.extend(node_faults(&mut random));
+            faults.extend(node_faults(&mut random, lease));
         }
         let mut at = start + TAKEOVER;
         while !faults.is_empty() && at < options.duration {
@@ -61,14 +62,17 @@ pub fn draw(options: &Options, seed: u64) -> Vec<Step> {
     steps
 }
 
-fn node_faults(random: &mut Random) -> Vec<Fault> {
+fn node_faults(random: &mut Random, lease: Duration) -> Vec<Fault> {
     let mut faults = vec![Fault::KillAllNodes];
     for fault in [Fault::KillNode, Fault::FreezeNode] {
         for target in [Target::Leader(random.below(256)), Target::Node(random.below(NODES.into()))]
         {
             // Long enough for the other nodes to elect a leader.
             let length = Duration::from_millis(1_500 + random.below(1_500) as u64);
-            faults.push(fault(target, length));
+            faults.push(match fault(target, length) {
+                Fault::KillNode(Target::Leader(_), _) => Fault::KillNode(target, lease + length),
+                other => other,
+            });
         }
     }
     faults
@@ -89,13 +93,15 @@ impl Random {
 mod tests {
     use super::{super::options::tests::parse, *};
 
+    const LEASE: Duration = Duration::from_millis(12_750);
+
     #[test]
     fn the_seed_orders_the_faults_but_omits_none() {
         let options = parse("--workers 2");
         for seed in 0..50 {
-            let steps = draw(&options, seed);
-            assert_eq!(steps, draw(&options, seed));
-            assert_ne!(steps, draw(&options, seed + 1));
+            let steps = draw(&options, seed, LEASE);
+            assert_eq!(steps, draw(&options, seed, LEASE));
+            assert_ne!(steps, draw(&options, seed + 1, LEASE));
             assert!(matches!(steps[0].1, Fault::Takeover { killed, frozen } if killed != frozen));
             for kind in ["RestartWorker", "KillNode(Leader", "FreezeNode(Leader", "KillAllNodes"] {
                 assert!(format!("{steps:?}").contains(kind), "{kind} in {steps:?}");
@@ -104,10 +110,28 @@ mod tests {
     }
 
     #[test]
+    fn a_seed_keeps_its_order_and_only_the_leaders_kill_outlasts_a_lease() {
+        let ms = Duration::from_millis;
+        let steps = draw(&parse(""), 7, LEASE);
+        let faults: Vec<Fault> = steps.into_iter().skip(1).map(|(_, fault)| fault).collect();
+        let expected = [
+            Fault::RestartWorker(1),
+            Fault::KillAllNodes,
+            Fault::KillNode(Target::Leader(3), LEASE + ms(1_764)),
+            Fault::FreezeNode(Target::Node(1), ms(2_132)),
+            Fault::FreezeNode(Target::Leader(118), ms(1_575)),
+            Fault::KillNode(Target::Node(1), ms(2_239)),
+            Fault::RestartWorker(1),
+            Fault::RestartWorker(1),
+        ];
+        assert_eq!(faults, expected);
+    }
+
+    #[test]
     fn only_the_users_commands_touch_the_users_nodes() {
         for duration in ["1s", "10m"] {
             let line = format!("--servers 127.0.0.1:1 --fault b --fault a --duration {duration}");
-            let faults = draw(&parse(&line), 1).into_iter().map(|(_, fault)| fault);
+            let faults = draw(&parse(&line), 1, LEASE).into_iter().map(|(_, fault)| fault);
             let others: Vec<_> = faults
                 .filter(|fault| !matches!(fault, Fault::Takeover { .. } | Fault::RestartWorker(_)))
                 .collect();

@@ -1,10 +1,14 @@
 //! A worker of `baton stress`. It joins every group, and writes what it sees to standard output.
+//!
+//! Each line of its standard input names a key and an old fencing token, as in `g0/key-1 7`. The
+//! worker then commits under that token, like a handler that has slept through a takeover.
 
-use super::groups::{Groups, key_label};
+use super::groups::{Groups, key_label, parse_key_label};
 use crate::signals;
 use anyhow::{Context, Result};
+use baton_api_types::KEYS_TOPIC;
 use baton_cli::{Security, print_note};
-use baton_client::{Event, Guard, LONG_POLL, Member, StopReason, clock};
+use baton_client::{Event, Guard, LONG_POLL, Member, Offset, Partition, StopReason, clock};
 use baton_verdict::worker_log::{OffsetResult, WorkerRecord};
 use std::{
     io::Write,
@@ -12,13 +16,17 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
+        mpsc::{Receiver, channel},
     },
+    thread,
     time::{Duration, Instant},
 };
 use tokio::{task::JoinSet, time::sleep};
 
 /// The time for a request, including its retries.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for a commit under an old fencing token, which has no next turn.
+const STALE_COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A handler keeps a revoked key this long, as if it finished its work. A grant that does not wait
 /// for the release then overlaps it.
 const FINISH: Duration = Duration::from_millis(200);
@@ -55,17 +63,24 @@ pub struct Workload {
     pub origin: u64,
     /// All [`Options`] except the name.
     pub arguments: Vec<String>,
+    pub api_token: Option<String>,
 }
 
 impl Workload {
-    pub fn new(groups: &Groups, rate: u32) -> Workload {
+    pub fn new(groups: &Groups, rate: u32, api_token: Option<String>) -> Workload {
         let origin = clock::now();
         let mut arguments = groups.connection_options();
         arguments.extend(groups.names.iter().map(|name| format!("--group={name}")));
         arguments.push(format!("--keys={}", groups.keys));
         arguments.push(format!("--rate={rate}"));
         arguments.push(format!("--origin={origin}"));
-        Workload { groups: groups.names.len(), keys: groups.keys as usize, origin, arguments }
+        Workload {
+            groups: groups.names.len(),
+            keys: groups.keys as usize,
+            origin,
+            arguments,
+            api_token,
+        }
     }
 }
 
@@ -80,16 +95,46 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let mut members = Vec::new();
     for group in 0..options.groups.len() {
         let recorder = Recorder { options: options.clone(), group, calls: AtomicU64::new(0) };
-        members.push(runtime.block_on(Arc::new(recorder).join())?);
+        let recorder = Arc::new(recorder);
+        let member = runtime.block_on(recorder.clone().join())?;
+        members.push((recorder, Arc::new(member)));
     }
-    stop.recv()?;
+    let mut stale_commits = JoinSet::new();
+    for line in lines_until(stop) {
+        let order = line.split_once(' ').and_then(|(key, token)| {
+            let (group, partition) = parse_key_label(key)?;
+            Some((members.get(group)?.clone(), partition, token.parse::<u64>().ok()?))
+        });
+        let ((recorder, member), partition, token) =
+            order.with_context(|| format!("{line:?} is not a key and a fencing token"))?;
+        let commit = async move { recorder.commit_stale(&member, partition, token).await };
+        stale_commits.spawn_on(commit, runtime.handle());
+    }
     runtime.block_on(async {
-        let leaves: JoinSet<_> = members.into_iter().map(Member::leave).collect();
+        stale_commits.join_all().await;
+        let members = members.into_iter().filter_map(|(_, member)| Arc::into_inner(member));
+        let leaves: JoinSet<_> = members.map(Member::leave).collect();
         for error in leaves.join_all().await.into_iter().filter_map(Result::err) {
             print_note(&format!("cannot leave a group: {error}"));
         }
     });
     Ok(ExitCode::SUCCESS)
+}
+
+/// The lines of standard input, until a signal arrives.
+fn lines_until(stop: Receiver<&'static str>) -> impl Iterator<Item = String> {
+    let (sender, lines) = channel();
+    let end = sender.clone();
+    thread::spawn(move || {
+        for line in std::io::stdin().lines().map_while(Result::ok) {
+            let _ = sender.send(Some(line));
+        }
+    });
+    thread::spawn(move || {
+        let _ = stop.recv();
+        let _ = end.send(None);
+    });
+    lines.into_iter().map_while(|line| line)
 }
 
 /// Works in one group, and records every step.
@@ -161,37 +206,61 @@ impl Recorder {
         let at = self.now();
         let Ok(token) = guard.check() else { return };
         let key = || key_label(self.group, guard.partition().partition);
-        let answer = |call: u64, result: OffsetResult| {
-            let member = self.member();
-            WorkerRecord::CallAnswered { at: self.now(), member, call, partition: key(), result }
-        };
+        let answer = |call: u64, result: OffsetResult| self.record_response(call, key(), result);
         write(WorkerRecord::Use { at, member: self.member(), partition: key(), token });
 
         let call = self.calls.fetch_add(1, SeqCst);
         write(WorkerRecord::FetchSent { at, member: self.member(), call, partition: key() });
         match guard.committed(TIMEOUT).await {
-            Ok(Some(found)) => write(answer(call, OffsetResult::Found(found.offset))),
-            Ok(None) => write(answer(call, OffsetResult::None)),
+            Ok(Some(found)) => answer(call, OffsetResult::Found(found.offset)),
+            Ok(None) => answer(call, OffsetResult::None),
             Err(error) => return print_note(&format!("{at} {}: cannot fetch: {error}", key())),
         }
 
-        let call = self.calls.fetch_add(1, SeqCst);
         let offset = at as i64;
+        let call = self.record_commit(key(), token, offset);
+        if let Err(error) = guard.commit(offset, TIMEOUT).await {
+            return print_note(&format!("{at} {}: cannot commit: {error}", key()));
+        }
+        answer(call, OffsetResult::Accepted);
+        let member = self.member();
+        write(WorkerRecord::Acked { at: self.now(), member, partition: key(), token, offset });
+    }
+
+    /// The key has committed under a higher token, so the cluster must refuse this commit.
+    async fn commit_stale(&self, member: &Member, partition: i32, token: u64) {
+        let key = key_label(self.group, partition);
+        let offset = self.now() as i64;
+        let call = self.record_commit(key.clone(), token, offset);
+        let partition = Partition::new(KEYS_TOPIC, partition);
+        let offsets = [Offset { partition, token, offset, metadata: None }];
+        let result = match member.commit(&offsets, STALE_COMMIT_TIMEOUT).await.as_deref() {
+            Ok([result]) if result.code.is_none() => OffsetResult::Accepted,
+            Ok([_]) => OffsetResult::Refused,
+            Ok(_) => return print_note(&format!("{offset} {key}: the response has no result")),
+            Err(error) => return print_note(&format!("{offset} {key}: cannot commit: {error}")),
+        };
+        self.record_response(call, key, result);
+    }
+
+    /// Returns the number of the call.
+    fn record_commit(&self, partition: String, token: u64, offset: i64) -> u64 {
+        let call = self.calls.fetch_add(1, SeqCst);
         write(WorkerRecord::CommitSent {
             at: self.now(),
             member: self.member(),
             call,
-            partition: key(),
+            partition,
             token,
             seq: call,
             offset,
         });
-        if let Err(error) = guard.commit(offset, TIMEOUT).await {
-            return print_note(&format!("{at} {}: cannot commit: {error}", key()));
-        }
-        write(answer(call, OffsetResult::Accepted));
+        call
+    }
+
+    fn record_response(&self, call: u64, partition: String, result: OffsetResult) {
         let member = self.member();
-        write(WorkerRecord::Acked { at: self.now(), member, partition: key(), token, offset });
+        write(WorkerRecord::CallAnswered { at: self.now(), member, call, partition, result });
     }
 
     fn record_event(&self, event: &Event) {

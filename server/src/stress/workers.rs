@@ -1,6 +1,6 @@
 //! The worker processes, and what their records say so far.
 
-use super::{options::RECORD_BYTES_MAX, worker::Workload};
+use super::{groups::parse_key_label, options::RECORD_BYTES_MAX, worker::Workload};
 use crate::child::{describe_exit, end_with_parent, send_signal, tail};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use baton_client::clock;
@@ -8,7 +8,7 @@ use baton_verdict::worker_log::{WorkerLog, WorkerRecord};
 use std::{
     collections::BTreeMap,
     fs::{self, File},
-    io::{BufRead, BufReader},
+    io::{BufRead, BufReader, Write},
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -44,6 +44,20 @@ impl Worker {
     pub fn signal(&self, signal: i32) {
         if self.log.killed_at.is_none() {
             send_signal(&self.child, signal);
+        }
+    }
+
+    /// Tells the worker to commit under the fencing token of one of its `keys` in each group. All
+    /// of them must have committed under a higher token.
+    pub fn order_stale_commits(&mut self) {
+        let mut orders = BTreeMap::new();
+        for (key, token) in &self.keys {
+            orders.insert(parse_key_label(key).map(|(group, _)| group), format!("{key} {token}\n"));
+        }
+        let lines: String = orders.into_values().collect();
+        if let Some(input) = &mut self.child.stdin {
+            // This fails only if the worker has exited, which `watch` reports.
+            let _ = input.write_all(lines.as_bytes());
         }
     }
 
@@ -116,7 +130,9 @@ impl Workers {
         command
             .args(["stress-worker", "--name", &name])
             .args(&self.workload.arguments)
-            .stdin(Stdio::null())
+            .env_remove("BATON_TOKEN_FILE")
+            .envs(self.workload.api_token.iter().map(|token| ("BATON_TOKEN", token)))
+            .stdin(Stdio::piped())
             .stdout(create(&path)?)
             .stderr(create(&errors)?)
             .process_group(0);

@@ -1,6 +1,7 @@
 //! `baton stress` passes a short run, and cleans up after itself. The soak has the full runs.
 
 use super::*;
+use std::io::Write;
 
 fn start(dir: &Dir, args: &[&str], env: &[(&str, &str)]) -> Process {
     let mut command = dir.baton(&["stress", "--workers=2", "--rate=5", "--dir=runs"], env);
@@ -19,8 +20,9 @@ fn a_short_run_passes_and_leaves_no_logs() {
     let status = stress.wait_within(3 * PATIENCE).unwrap();
     let printed = stress.printed();
     assert!(status.success() && printed.ends_with("verdict: passed\n"), "{printed}");
-    for fault in ["kill worker", "freeze worker", "kill node"] {
-        assert!(printed.contains(fault), "{fault}: {printed}");
+    let fenced = " 1  commits refused for an old fencing token";
+    for part in ["kill worker", "freeze worker", "kill node", fenced, "failover: tested"] {
+        assert!(printed.contains(part), "{part}: {printed}");
     }
     assert_eq!(fs::read_dir(dir.path("runs")).unwrap().count(), 0);
 }
@@ -37,7 +39,7 @@ fn the_environment_does_not_select_a_cluster() {
     assert_eq!(stress.stop().code(), Some(1));
     assert!(stress.printed().ends_with("verdict: inconclusive\n"), "{}", stress.printed());
     let page = fs::read_to_string(dir.path("run.html")).unwrap();
-    for part in ["Inconclusive", "kill worker", "g0/key-1"] {
+    for part in ["Inconclusive", "kill worker", "g0/key-1", "Failover:</b> not tested"] {
         assert!(page.contains(part), "{part}: {page}");
     }
 }
@@ -54,6 +56,29 @@ fn ctrl_c_deletes_only_the_groups_of_the_run() {
     let remaining = groups(&http);
     assert_eq!(Vec::from_iter(remaining.iter().map(|group| &group["group"])), ["stress-mine"]);
     assert!(!dir.0.join("injected").exists());
+}
+
+#[test]
+fn separate_clusters_do_not_pass() {
+    let dirs = ["stress-first", "stress-second"].map(Dir::new);
+    let [(_first, first), (_second, second)] = dirs.each_ref().map(Node::single);
+    let mut stress = start(&dirs[0], &["--servers", &format!("{first},{second}")], &[]);
+    let status = stress.wait();
+    let printed = stress.printed();
+    assert!(status.code() == Some(1) && printed.contains("different clusters"), "{printed}");
+    assert!(groups(&first).is_empty() && groups(&second).is_empty());
+}
+
+#[test]
+fn the_api_token_can_come_from_a_pipe() {
+    let dir = Dir::new("stress-pipe");
+    let (_node, http) = Node::single(&dir);
+    let args = ["stress", "--workers=2", "--rate=5", "--dir=runs", "--servers", &http];
+    let mut command = dir.baton(&args, &[("BATON_TOKEN_FILE", "/dev/stdin")]);
+    let mut stress = Process::start(command.stdin(Stdio::piped()), &dir.0.join("stress.log"));
+    stress.child.stdin.take().unwrap().write_all(b"token\n").unwrap();
+    // The first fault waits until the workers have committed.
+    stress.wait_for_line("kill worker", PATIENCE);
 }
 
 #[test]

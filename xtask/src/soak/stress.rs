@@ -7,9 +7,10 @@ use std::{ops::Range, process::Command, thread};
 pub fn run() -> Result<()> {
     // This builds the real server too.
     bugs::find_by_stress()?;
-    let mut failed = run_seeds(0..10)?;
+    let mut failed = run_seeds(0..10, &["--require-availability"])?;
     println!("with all cores busy:");
-    let runs = thread::spawn(|| run_seeds(10..20));
+    // On busy cores, the restart of all nodes can outlast a lease.
+    let runs = thread::spawn(|| run_seeds(10..20, &[]));
     let cores = thread::available_parallelism()?.get();
     thread::scope(|scope| {
         for _ in 0..cores {
@@ -26,11 +27,11 @@ pub fn run() -> Result<()> {
 }
 
 /// Returns the seeds whose runs were violated or inconclusive.
-fn run_seeds(seeds: Range<u64>) -> Result<Vec<u64>> {
+fn run_seeds(seeds: Range<u64>, options: &[&str]) -> Result<Vec<u64>> {
     let mut failed = Vec::new();
     for seed in seeds {
         let mut stress = Command::new(built("baton"));
-        if !stress.args(["stress", "--seed", &seed.to_string()]).status()?.success() {
+        if !stress.args(["stress", "--seed", &seed.to_string()]).args(options).status()?.success() {
             failed.push(seed);
         }
     }

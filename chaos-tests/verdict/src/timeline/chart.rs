@@ -22,11 +22,11 @@ impl Axis {
         LEFT + (self.right - LEFT) * (t.clamp(self.from, self.to) - self.from) as f64
             / (self.to - self.from).max(1) as f64
     }
-    fn grid(&self, svg: &mut String, top: f64, bottom: f64) {
+    fn grid(&self, svg: &mut String, unit: &str, top: f64, bottom: f64) {
         push_fmt(
             svg,
             format_args!(
-                "<text class='axis' x='{:.1}' y='{:.1}' text-anchor='end'>partition</text>",
+                "<text class='axis' x='{:.1}' y='{:.1}' text-anchor='end'>{unit}</text>",
                 LEFT - 6.0,
                 top - 5.0
             ),
@@ -90,7 +90,7 @@ pub fn overview(t: &Timeline, focus: Option<&Focus>, colours: &Colours, from: Ms
             ),
         );
     }
-    axis.grid(&mut out, top, bottom);
+    axis.grid(&mut out, t.unit(), top, bottom);
     for (i, name) in rows.iter().enumerate() {
         let (y, hot) =
             (top + row * i as f64, focus.is_some_and(|f| f.rows.iter().any(|x| x == name)));
@@ -173,7 +173,7 @@ fn faults(out: &mut String, t: &Timeline, axis: &Axis, top: f64, bottom: f64) {
 
 fn bar(out: &mut String, s: &Span, x: f64, to: f64, y: f64, h: f64, colours: &Colours) {
     let tip = format!(
-        "{} believes that it owns {}\nfrom {} s to {} s ({} ms), then {}\nfencing token {}",
+        "{} acts as the owner of {}\nfrom {} s to {} s ({} ms), then {}\nfencing token {}",
         s.who,
         s.row,
         seconds(s.from),
@@ -210,7 +210,7 @@ pub fn last_moments(
     let rows = rows(t, f, from);
     let height = |r: &str| if f.rows.iter().any(|x| x == r) { 58.0 } else { 19.0 };
     let bottom = top + rows.iter().map(|r| height(r)).sum::<f64>();
-    axis.grid(&mut out, top, bottom);
+    axis.grid(&mut out, t.unit(), top, bottom);
     push_fmt(
         &mut out,
         format_args!(
@@ -245,14 +245,16 @@ pub fn last_moments(
     }
     out.push_str(&flags);
     let x = axis.x(f.at);
+    let label =
+        if f.is_for_operators { "violation".into() } else { format!("{} broken", f.invariant) };
     push_fmt(
         &mut out,
         format_args!(
             "<line class='moment' x1='{x:.1}' x2='{x:.1}' y1='4' y2='{bottom}'/><text \
-             class='momenttext' x='{:.1}' y='{:.1}' text-anchor='end'>{} broken, {} s</text>",
+             class='momenttext' x='{:.1}' y='{:.1}' text-anchor='end'>{}, {} s</text>",
             WIDTH - 2.0,
             bottom + 13.0,
-            escape(&f.invariant),
+            escape(&label),
             seconds(f.at)
         ),
     );
@@ -324,10 +326,11 @@ fn believers(
         }
     }
     if lanes.len() > 1 && f.rows.iter().any(|r| r == row) {
+        let owners = if f.is_for_operators { "owners" } else { "believers" };
         push_fmt(
             out,
             format_args!(
-                "<text class='two' x='{:.1}' y='{:.1}' text-anchor='end'>two believers</text>",
+                "<text class='two' x='{:.1}' y='{:.1}' text-anchor='end'>two {owners}</text>",
                 WIDTH - 8.0,
                 y + h / 2.0 + 4.0
             ),

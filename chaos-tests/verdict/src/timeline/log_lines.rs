@@ -94,7 +94,8 @@ pub fn concerned(lines: &[(Ms, String)], focus: &Focus, from: Ms) -> Vec<(Ms, St
                     || l.contains(" leads shard ")
                     || focus.names.iter().any(|n| names(l, n)))
         };
-        focus.who.iter().any(|w| names(l, w))
+        focus.is_for_operators
+            || focus.who.iter().any(|w| names(l, w))
             || cluster()
             || leader()
             || (LineKind::of(l) == LineKind::Decision && by_id())

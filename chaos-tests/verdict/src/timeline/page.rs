@@ -1,13 +1,14 @@
 //! The page with its texts.
 
 use super::{
-    About, Colours, Focus, Ms, Timeline, chart, escape, log_lines, log_lines::LineKind, push_fmt,
-    seconds,
+    About, Colours, Finding, Focus, Ms, Timeline, chart, escape, log_lines, log_lines::LineKind,
+    push_fmt, seconds,
 };
 use std::collections::BTreeSet;
 
 const STYLE: &str = "body{font:14px/1.4 system-ui,sans-serif;margin:16px 20px;color:#1c2733;max-width:1460px}h1{font-size:20px;margin:0 0 8px}h2{font-size:15px;margin:14px 0 4px}\
 .verdict{border-left:6px solid #d21f1f;background:#fdeeee;padding:8px 14px;margin:0 0 8px}.verdict.fine{border-color:#2b9348;background:#eef8f0}.verdict b{color:#b01010}.fine b{color:#1e6b34}\
+.verdict.plain{border-color:#8795a8;background:#f3f4f6}.plain b{color:inherit}\
 .verdict.open{border-color:#c98a00;background:#fff8e6}.open b{color:#7a5400}svg .owner{font-size:9px;pointer-events:none}\
 code{background:#f0f2f5;padding:1px 5px;border-radius:3px;font-size:13px}.two-panes{display:grid;grid-template-columns:minmax(0,1fr) 420px;gap:22px}\
 .legend{font-size:12px;color:#445;margin:6px 0}.legend span{white-space:nowrap;margin-right:12px}.swatch{display:inline-block;width:22px;height:11px;border-radius:2px;vertical-align:-1px;margin-right:4px}\
@@ -31,9 +32,10 @@ pub fn page(t: &Timeline, about: &About) -> String {
         focus.as_ref().map(|f| log_lines::concerned(&all_lines, f, from)).unwrap_or_default();
     let mut out = format!(
         "<!doctype html><html lang=\"en\"><meta \
-         charset=\"utf-8\"><title>{0}</title><style>{STYLE}</style><h1>{0}</h1>{1}",
+         charset=\"utf-8\"><title>{0}</title><style>{STYLE}</style><h1>{0}</h1>{1}{2}",
         escape(&about.title),
-        verdict(focus.as_ref(), &t.doubts, about)
+        verdict(t, focus.as_ref(), about),
+        findings(t)
     );
     match &focus {
         Some(f) => {
@@ -62,15 +64,17 @@ pub fn page(t: &Timeline, about: &About) -> String {
         None => push_fmt(
             &mut out,
             format_args!(
-                "<p class=\"legend\">One row for each partition, one colour for each member, faults in \
+                "<p class=\"legend\">One row for each {}, one colour for each {}, faults in \
                  red. Point at a bar or a mark for details.</p>{}",
+                t.unit(),
+                t.owner(),
                 chart::overview(t, None, &colours, 0)
             ),
         ),
     }
     push_fmt(
         &mut out,
-        format_args!("<details><summary>All {} faults and decisions</summary><ol>", t.marks.len()),
+        format_args!("<details><summary>All events ({})</summary><ol>", t.marks.len()),
     );
     for (at, what) in &t.marks {
         push_fmt(
@@ -82,7 +86,7 @@ pub fn page(t: &Timeline, about: &About) -> String {
     out
 }
 
-fn verdict(focus: Option<&Focus>, doubts: &[String], about: &About) -> String {
+fn verdict(t: &Timeline, focus: Option<&Focus>, about: &About) -> String {
     let bug = about
         .bug
         .as_ref()
@@ -93,7 +97,11 @@ fn verdict(focus: Option<&Focus>, doubts: &[String], about: &About) -> String {
     } else {
         format!("<br>Repeat the run: <code>{}</code>", escape(&about.replay))
     };
+    let rule = if t.is_for_operators { "guarantee" } else { "invariant" };
     match focus {
+        Some(f) if f.is_for_operators => {
+            format!("<p class=\"verdict\"><b>Violated:</b> {}.{replay}</p>", escape(&f.what))
+        }
         Some(f) => format!(
             "<p class=\"verdict\"><b>Violated:</b> <b>{}</b> was broken at {} s: {}.{}{bug}{replay}</p>",
             escape(&f.invariant),
@@ -101,16 +109,30 @@ fn verdict(focus: Option<&Focus>, doubts: &[String], about: &About) -> String {
             escape(&f.what),
             meaning(&f.invariant)
         ),
-        None if !doubts.is_empty() => format!(
+        None if !t.doubts.is_empty() => format!(
             "<p class=\"verdict open\"><b>Inconclusive:</b> {}.{bug}{replay}</p>",
-            escape(&doubts.join("; "))
+            escape(&t.doubts.join("; "))
         ),
-        None => {
-            format!(
-                "<p class=\"verdict fine\"><b>Passed. No invariant was broken.</b>{bug}{replay}</p>"
-            )
-        }
+        None if t.findings.iter().any(|finding| finding.is_warning) => format!(
+            "<p class=\"verdict open\"><b>Passed with a warning.</b> No {rule} was broken.\
+             {bug}{replay}</p>"
+        ),
+        None => format!(
+            "<p class=\"verdict fine\"><b>Passed. No {rule} was broken.</b>{bug}{replay}</p>"
+        ),
     }
+}
+
+fn findings(t: &Timeline) -> String {
+    let mut out = String::new();
+    for Finding { title, text, is_warning } in &t.findings {
+        let class = if *is_warning { "verdict" } else { "verdict plain" };
+        push_fmt(
+            &mut out,
+            format_args!("<p class=\"{class}\"><b>{}:</b> {}.</p>", escape(title), escape(text)),
+        );
+    }
+    out
 }
 
 /// The statement of the invariant.
@@ -128,9 +150,10 @@ fn legend(t: &Timeline, f: &Focus, colours: &Colours, from: Ms) -> String {
     };
     let others: BTreeSet<&String> =
         t.spans.iter().filter(near).map(|s| &s.who).filter(|w| !f.who.contains(w)).collect();
-    let mut out = String::from(
-        "<p class=\"legend\">A bar shows a member that believes that it owns the \
-         partition. ",
+    let mut out = format!(
+        "<p class=\"legend\">A bar shows a {} that acts as the owner of a {}. ",
+        t.owner(),
+        t.unit()
     );
     for who in f.who.iter().chain(others) {
         let name =
@@ -143,12 +166,17 @@ fn legend(t: &Timeline, f: &Focus, colours: &Colours, from: Ms) -> String {
             ),
         );
     }
-    for (kind, what) in [
-        (LineKind::Fault, "fault"),
-        (LineKind::Decision, "decision of the coordinator"),
-        (LineKind::Message, "request or response"),
-        (LineKind::Member, "event in a member"),
-    ] {
+    let kinds: &[(LineKind, &str)] = if t.is_for_operators {
+        &[(LineKind::Fault, "fault"), (LineKind::Member, "recovery")]
+    } else {
+        &[
+            (LineKind::Fault, "fault"),
+            (LineKind::Decision, "decision of the coordinator"),
+            (LineKind::Message, "request or response"),
+            (LineKind::Member, "event in a member"),
+        ]
+    };
+    for (kind, what) in kinds {
         push_fmt(
             &mut out,
             format_args!("<span><i class=\"dot {}\"></i>{what}</span> ", kind.class()),
@@ -180,7 +208,7 @@ fn list(lines: &[(Ms, String)], f: &Focus, colours: &Colours) -> String {
             "<li class=\"end\"><span class=\"n fault\">!</span><span class=\"t\">{} s</span> {}: \
              {}</li></ol>",
             seconds(f.at),
-            escape(&f.invariant),
+            escape(if f.is_for_operators { "violation" } else { &f.invariant }),
             coloured(&f.what, f, colours)
         ),
     );
