@@ -221,6 +221,9 @@ fn fail_sync(s: &mut State) -> io::Result<()> {
 
 impl Disk for SimDisk {
     type File = SimFile;
+    fn free_bytes(&self) -> io::Result<u64> {
+        Ok(if self.lock().full { 0 } else { 1 << 50 })
+    }
     fn create(&self, name: &str) -> io::Result<SimFile> {
         let (mut s, dies) = self.change()?;
         if s.full {

@@ -160,6 +160,7 @@ impl<D: Disk> Wal<D> {
         let entries = records.iter().any(|r| matches!(r, WalRecord::Entry { .. }));
         if bytes + if entries { self.reserve() } else { 0 } > self.remaining_bytes() {
             self.allocate_next_segment(usize::MAX)?;
+            self.check_room_for_more_segments(bytes as u64)?;
         }
         let result = frames.iter().try_for_each(|f| self.append(f)).and_then(|()| {
             if records.iter().any(|r| matches!(r, WalRecord::Purge { .. })) {
@@ -179,6 +180,20 @@ impl<D: Disk> Wal<D> {
             Err(e) if e.kind() == io::ErrorKind::StorageFull => Ok(false),
             other => other,
         }
+    }
+    /// A large commit can need more than the next segment, and cannot stop halfway. Frames may leave
+    /// half of each segment unused.
+    fn check_room_for_more_segments(&self, bytes: u64) -> io::Result<()> {
+        let segment = self.options.segment_bytes;
+        if bytes > segment / 2
+            && self.disk.free_bytes().is_ok_and(|free| free < 2 * bytes + segment)
+        {
+            return Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                "the disk has no room for a large commit",
+            ));
+        }
+        Ok(())
     }
     fn check_usable(&self) -> io::Result<()> {
         if self.poisoned {

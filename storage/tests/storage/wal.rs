@@ -69,6 +69,18 @@ fn full_disk_refuses_a_large_entry_before_writing_any_part() {
 }
 
 #[test]
+fn full_disk_refuses_a_commit_that_outgrows_the_prepared_segment() {
+    let disk = SimDisk::new();
+    let mut wal = open_log(&disk, SEGMENT);
+    assert!(wal.prepare(usize::MAX).expect("there is space"));
+    disk.set_full(true);
+    let large = [entry(1, 3 * SEGMENT as usize)];
+    assert_eq!(wal.commit(&large).expect_err("full").kind(), StorageFull);
+    disk.set_full(false);
+    wal.commit(&large).expect("the log is not poisoned");
+}
+
+#[test]
 fn log_is_not_full_while_its_segment_has_space() {
     let disk = SimDisk::new();
     let mut wal = open_log(&disk, SEGMENT);
