@@ -2,7 +2,7 @@
 
 use super::{program::Node, table};
 use anyhow::{Context, Result, bail, ensure};
-use baton_testkit::{source_files, workspace_root};
+use baton_testkit::{PATIENCE, source_files, try_eventually, workspace_root};
 use std::{collections::BTreeMap, fs};
 
 const INTRODUCTION: &str = "\
@@ -48,7 +48,12 @@ const WITHOUT_SAMPLES: &[(&str, &[&str])] = &[
 pub fn page() -> Result<String> {
     let node = Node::start();
     node.get("/v1/whoami")?;
-    let text = node.send("GET", "/metrics", "")?.text()?;
+    // A node can be ready before it has measured its disk.
+    let text = try_eventually("the node reports its disk", PATIENCE, || {
+        let text = node.send("GET", "/metrics", "")?.text()?;
+        ensure!(text.contains("baton_disk_free_bytes"), "not yet");
+        Ok(text)
+    })?;
     let after = |prefix| text.lines().filter_map(move |l| l.strip_prefix(prefix)?.split_once(' '));
     let (helps, types): (BTreeMap<_, _>, BTreeMap<_, _>) =
         (after("# HELP ").collect(), after("# TYPE ").collect());
