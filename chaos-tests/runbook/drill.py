@@ -5,6 +5,7 @@ of the words in its name. Full disks need the permission to mount, wrong clocks 
 drill with Kafka the built `baton-kafka-clients` and Java.
 """
 
+import json
 import os
 import shutil
 import signal
@@ -206,6 +207,39 @@ def lost_node(operator: Operator) -> None:
 
     operator.instead_of("baton node replace 3 HOST:PORT", replace)
     operator.run("baton health", "healthy: 3 of 3 nodes ready")
+
+
+@drill("A shard has lost its quorum", "new")
+def lost_shard(operator: Operator) -> None:
+    cluster = operator.cluster
+    shared = dict(cluster.nodes[0].options)
+    for number in (4, 5):
+        shared["peers"] += f",{number}=127.0.0.1:{reserve_port()}"
+        options = shared | {"http": f"127.0.0.1:{reserve_port()}"}
+        cluster.nodes.append(Node(number, cluster.folder / f"node-{number}", options))
+    for node in cluster.nodes:
+        node.options["peers"] = shared["peers"]
+    cluster.start()
+
+    def voters() -> list[list[int]]:
+        shards = json.loads(cluster.nodes[0].call("/v1/cluster"))["shards"]
+        return [shard["voters"] for shard in shards]
+
+    def are_placed() -> bool:
+        counts = [sum(node.number in each for each in voters()) for node in cluster.nodes]
+        return sorted(counts) == [4, 5, 5, 5, 5]
+
+    wait_until("the shards are placed", are_placed)
+    first, second, _ = (cluster.nodes[number - 1] for number in voters()[0])
+    first.end(signal.SIGKILL)
+    second.end(signal.SIGKILL)
+    operator.run("baton cluster", f"Start the dead nodes ({first.number}, {second.number})")
+    remove = f"baton node remove {first.number} --yes"
+    assert "is needed to restore the quorum" in cluster.run(remove)
+    second.start()
+    wait_until("the node is ready", second.is_ready)
+    assert f"removed node {first.number}" in cluster.run(remove)
+    operator.run("baton cluster", "Another node can fail: yes")
 
 
 @drill("All nodes are lost")

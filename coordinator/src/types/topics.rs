@@ -166,10 +166,7 @@ pub struct FollowedTopic {
 pub enum MetaError {
     #[error("topic {name} does not exist")]
     UnknownTopic { name: TopicName },
-    #[error(
-        "topic {name} has {have} partitions: it can grow, never shrink to {asked}; delete it and \
-         declare it again"
-    )]
+    #[error("topic {name} has {have} partitions: it can grow, never shrink to {asked}")]
     TopicCannotShrink { name: TopicName, have: i32, asked: i32 },
     #[error("{field}: {detail}")]
     Invalid { field: String, detail: String },

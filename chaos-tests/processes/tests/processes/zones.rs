@@ -3,6 +3,7 @@
 use baton_checkers::belief;
 use baton_process_tests::*;
 use baton_testkit::{PATIENCE, eventually};
+use serde_json::Value;
 use std::time::Duration;
 
 const SESSION: Duration = Duration::from_secs(45);
@@ -41,7 +42,15 @@ fn zones_are_added_by_a_rolling_restart_and_one_can_fail() {
     w.kill_node(5);
     w.kill_node(6);
     cluster_once(&w, false);
-    w.wait_for_votes(&[1, 2, 3, 4]);
+    eventually("the other zones have all replicas", || {
+        let shards = w.ask("GET", "/v1/cluster", "")["shards"].clone();
+        let has_moved = |shard: &Value| {
+            let mut voters = shard["voters"].as_array().into_iter().flatten();
+            shard["quorum"] == true && voters.all(|node| node.as_u64() < Some(5))
+        };
+        let is_done = shards.as_array().is_some_and(|all| all.iter().all(has_moved));
+        if is_done { Ok(()) } else { Err(shards) }
+    });
     assert_eq!(w.tokens(), tokens, "no lease was lost");
     w.start_node(5);
     w.start_node(6);

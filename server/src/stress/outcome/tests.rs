@@ -176,14 +176,17 @@ fn violations_at_the_end() -> Vec<Case> {
     ]
 }
 
-/// With `--nocapture`, this prints the texts and the pages.
+/// To read the texts and the pages, set `RENDER_INTO` to a directory.
 #[test]
 fn every_kind_of_violation_is_a_plain_sentence() {
     let cases = [ownership_violations(), read_violations(), violations_at_the_end()];
-    for (outcome, invariant, sentence) in cases.into_iter().flatten() {
+    for (n, (outcome, invariant, sentence)) in cases.into_iter().flatten().enumerate() {
         let text = outcome.text(None);
         let page = outcome.html(1, "baton stress".into());
-        println!("{text}\n{page}");
+        if let Some(dir) = std::env::var_os("RENDER_INTO").map(std::path::PathBuf::from) {
+            std::fs::write(dir.join(format!("{n}.txt")), &text).unwrap();
+            std::fs::write(dir.join(format!("{n}.html")), &page).unwrap();
+        }
         let json = outcome.json(1, None);
         assert_eq!(json["violations"], json!([{"invariant": invariant, "details": sentence}]));
         assert!(text.contains(&format!("\nviolation: {sentence}\n")), "{text}");
