@@ -104,7 +104,7 @@ fn run(
         inner.spawn(bootstrap::initialize_groups(inner.clone()));
         inner.spawn(bootstrap::register(inner.clone()));
         inner.spawn(pings::exchange_status(inner.clone()));
-        inner.spawn(quorum::log_changes(inner.clone()));
+        inner.spawn(quorum::run_housekeeping(inner.clone()));
         inner.spawn(leaders::run(inner.clone(), empty && !inner.config.join));
         inner.spawn(vitals::probe_after_failed_writes(inner.clone()));
         inner.spawn(upgrade::raise_feature_level(inner.clone()));

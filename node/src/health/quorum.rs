@@ -288,9 +288,9 @@ impl DiskReports {
     }
 }
 
-/// Watches the Raft groups until the node stops: logs when a quorum is lost and when it is back, and
-/// notes what this node has caught up with.
-pub async fn log_changes(inner: Arc<Inner>) {
+/// Runs the periodic chores until the node stops. It reports full disks to Raft, expires served
+/// routes, notes what this node has caught up with, and logs when a quorum is lost or restored.
+pub async fn run_housekeeping(inner: Arc<Inner>) {
     inner.spawn(catch_up_with_metadata(inner.clone()));
     let mut disks = DiskReports::default();
     let start = inner.now();
