@@ -15,13 +15,16 @@ import (
 )
 
 const (
+	// The number of single reads in flight.
 	readersMax = 4
 	// A topic has a backlog if more than backlogMax reads are still waiting after backlogDelay.
 	backlogMax   = 32
 	backlogDelay = time.Second
-	// So many reads are a backlog without that wait.
-	largeBacklog     = 1_000
-	backlogPoll      = 200 * time.Millisecond
+	// Above this many reads, skip backlogDelay.
+	largeBacklog = 1_000
+	// How often to check the size of a backlog, or whether single reads may resume.
+	backlogPoll = 200 * time.Millisecond
+	// If the read of a whole topic takes longer, the single reads continue without it.
 	topicReadTimeout = 4 * time.Second
 )
 

@@ -43,7 +43,7 @@ func (r *readiness) dropState() {
 }
 
 // noteFailure counts a failure for longer than the coordinator avoids a failing member, so a
-// process that is still broken fails again before that.
+// broken process is retried before its failure expires.
 func (r *readiness) noteFailure(now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

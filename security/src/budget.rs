@@ -141,7 +141,7 @@ impl Claim {
                 (Ok(permit), Some(bytes)) => bytes.merge(permit),
                 (Ok(permit), None) => self.bytes = Some(permit),
                 (Err(_), _) => {
-                    // Boxed, because every request would have room for this rare state.
+                    // Boxed to keep each request's future small.
                     let rest = Box::pin(self.wait_for_rest()).await;
                     self.rest = Some(rest.ok_or_else(|| self.refuse(BudgetError::Full))?);
                 }

@@ -16,7 +16,7 @@ const READERS_MAX = 4;
 /** A topic has a backlog if more than this many reads are still waiting after this time. */
 const BACKLOG_MAX = 32;
 const BACKLOG_MS = 1_000;
-/** So many reads are a backlog without that wait. */
+/** Above this many reads, skip the wait of BACKLOG_MS. */
 const LARGE_BACKLOG = 1_000;
 const BACKLOG_POLL_MS = 200;
 

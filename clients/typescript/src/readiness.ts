@@ -2,7 +2,8 @@
 
 /**
  * A failure counts for this many milliseconds if no call follows. That outlasts the time for which
- * the coordinator avoids a failing member, so a process that is still broken fails again before.
+ * the coordinator avoids a failing member, so a broken process is retried before its failure
+ * expires.
  */
 export const FAILURE_RETENTION = 900_000;
 

@@ -18,7 +18,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     pub(super) async fn peek_frame(&mut self, n: usize) -> Result<&[u8], ConnectionError> {
         let is_charged = self.claim.is_some() && self.client.buffered() >= 4 + n;
         if n > UNCOUNTED_MAX && !is_charged {
-            // Boxed, because every connection would have room for this rare state.
+            // Boxed to keep each connection's future small.
             Box::pin(self.receive_charged(n)).await?;
         }
         Ok(&self.client.peek(4 + n).await?[4..])

@@ -120,7 +120,7 @@ impl SharedShard {
     /// Replaces the whole state, for example with one from a checkpoint.
     fn replace_state(&self, state: ShardState, level: FeatureLevel, history: Sizes) {
         let sequence = state.sequence;
-        // The last change of some group had a history record, so the highest difference is right.
+        // Each group gives a lower bound on the clock offset, so take the largest.
         let offset = state
             .groups
             .values()

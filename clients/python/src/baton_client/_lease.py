@@ -304,7 +304,7 @@ class LeaseKeeper:
         self._prepared = []
         finished, self._finished = self._finished, []
         if finished:
-            # The machine takes from each call what is in that state.
+            # Report both; the machine ignores partitions in the other state.
             self._machine.callback_finished("revoke", finished, now)
             self._machine.callback_finished("lost", finished, now)
 
@@ -391,7 +391,7 @@ class LeaseKeeper:
         return {} if report is None else {"load": report}
 
     def _note_key_names(self, response: Json) -> None:
-        """Only of an assignment that the machine has taken, whose grants may start later."""
+        """Remembers the key names of the accepted assignment, whose grants may start later."""
         assignment = response.get("assignment")
         if assignment is not None and response["assignment_revision"] == self._machine.seen:
             self._key_names = {

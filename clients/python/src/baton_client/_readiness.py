@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 # A failure counts this long if no call follows. It outlasts the time for which the coordinator
-# avoids a failing member, so a process that is still broken fails again before that.
+# avoids a failing member, so a broken process is retried before its failure expires.
 FAILURE_RETENTION_SECONDS = 900.0
 
 

@@ -24,7 +24,7 @@ READERS_MAX = 4
 # A topic has a backlog if more than this many reads are still waiting after this time.
 BACKLOG_MAX = 32
 BACKLOG_SECONDS = 1.0
-# So many reads are a backlog without that wait.
+# Above this many reads, skip the wait of BACKLOG_SECONDS.
 LARGE_BACKLOG = 1_000
 BACKLOG_POLL_SECONDS = 0.2
 TOPIC_READ_SECONDS = 4.0

@@ -204,11 +204,12 @@ fn admit(
                 replace_static_member(draft, group, &old, id, Incarnation::default());
                 return Ok((before, consumer));
             }
+            // An HTTP member may work until its lease expires, so it cannot be replaced yet.
             if !has_left {
                 return Err(GroupError::UnreleasedInstanceId {
                     instance: instance.clone(),
                     holder: old,
-                }); // it stops by a deadline only
+                });
             }
             replace_http_member(draft, &old, id);
             record_kafka_join(draft, id, j.instance_id.as_ref(), j.session_timeout_ms);

@@ -35,7 +35,7 @@ final class Offsets {
   /** A topic has a backlog if more than this many reads are still waiting after this time. */
   private static final int BACKLOG_MAX = 32;
   private static final long BACKLOG_MS = 1_000;
-  /** So many reads are a backlog without that wait. */
+  /** Above this many reads, skip the wait of BACKLOG_MS. */
   private static final int LARGE_BACKLOG = 1_000;
   private static final long BACKLOG_POLL_MS = 200;
   private static final long TOPIC_READ_MS = 4_000;

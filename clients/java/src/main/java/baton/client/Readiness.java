@@ -7,7 +7,7 @@ import java.util.Set;
 final class Readiness {
   /**
    * A failure counts this long if no call follows. It outlasts the time for which the coordinator
-   * avoids a failing member, so a process that is still broken fails again before that.
+   * avoids a failing member, so a broken process is retried before its failure expires.
    */
   static final long FAILURE_RETENTION = 900_000_000_000L;
 
