@@ -171,7 +171,7 @@ pub struct NewToken {
     /// read all groups
     #[arg(long, value_name = "PREFIX,...", default_value = "*")]
     groups: Groups,
-    /// Limit a member to --groups for reading too; nodes before 0.5 reject such a token
+    /// Limit a member to --groups for reading too
     #[arg(long)]
     limit_reads: bool,
     /// The file that the nodes read with --principals
