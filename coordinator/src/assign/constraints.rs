@@ -1,5 +1,5 @@
-//! Whether a member may take a partition (`safety.md` 47). `docs/workers/assignors.md` has the order
-//! of precedence.
+//! Whether a member may take a partition (`safety.md` 47). `docs/internals/assignors.md` has the
+//! order of precedence.
 
 use super::AssignmentInput;
 use crate::{
