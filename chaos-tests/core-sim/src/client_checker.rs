@@ -412,6 +412,8 @@ impl ClientChecker {
                     return wrong("which has another one");
                 }
             }
+            // After a conversion to the classic protocol, a generation may have no recorded
+            // assignment.
             None if self.downgraded.contains(group) => return Ok(()),
             None => {}
         }

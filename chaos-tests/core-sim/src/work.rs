@@ -1,7 +1,8 @@
 //! Runs in which workers and their keys fail, and a checker asks whether keys are worked on.
 //!
 //! The log is reliable here, and a lost message is retried soon, so that the coordinator's decisions
-//! account for nearly all idle time.
+//! account for nearly all idle time. Half of the runs lose 3 % of the requests and responses, but
+//! never for a whole session. Workers report no load, so `load` behaves like `weighted`.
 
 mod checks;
 pub mod crashes;

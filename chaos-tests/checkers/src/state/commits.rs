@@ -107,6 +107,8 @@ impl StateChecker {
         }
     }
 
+    /// Notes that a group or its offsets were deleted. A response that was in flight meanwhile is
+    /// exempt from I5 and I6.
     pub(super) fn forget(&mut self, group: &GroupId, topic: Option<&TopicName>) {
         *self.deletions.entry(group.clone()).or_default() += 1;
         let stays = |(g, p): &GroupPartition| g != group || topic.is_some_and(|t| *t != p.topic);

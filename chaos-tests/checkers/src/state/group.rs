@@ -190,7 +190,7 @@ pub(super) fn check_stable_members(id: &GroupId, g: &Group) -> CheckResult {
 }
 
 /// Checks a group at rest: every partition of every existing subscribed topic is owned exactly
-/// once if a member has room for it, and no other partition is owned.
+/// once if a member has room for it, and no other partition is owned. Suspended keys are exempt.
 pub fn check_complete(id: &GroupId, g: &Group, topics: &BTreeMap<TopicName, i32>) -> CheckResult {
     if g.state() != GroupState::Stable || g.epoch != g.target_epoch || !g.holds.is_empty() {
         let states: Vec<String> = g

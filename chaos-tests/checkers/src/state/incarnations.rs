@@ -13,7 +13,8 @@ impl StateChecker {
         self.ever_members.contains(&(group.clone(), incarnation))
     }
     /// A process that left, or whose member id another process took over, does not become a member
-    /// again until its tombstone expires (`safety.md` 6, 8). Kafka members have no incarnation.
+    /// again until its tombstone expires or its group is deleted (`safety.md` 6, 8). Kafka members
+    /// have no incarnation.
     pub(super) fn check_incarnations(&mut self, group: &GroupId, r: &Record) -> CheckResult {
         let id = |m: &MemberId| (group.clone(), m.clone());
         match r {

@@ -100,6 +100,8 @@ impl UpcomingChecker {
             for p in target.iter().filter(|p| m.profile.prepares && !before.targets(member, p)) {
                 let Some((o, owner)) = worker(before, p) else { continue };
                 let failure = self.failures.get(&(id.clone(), p.clone()));
+                // A move may be cold if the owner has a maximum, or has given the partition up and
+                // it has not recovered since (`safety.md` 43, 47).
                 let has_to_wait = self.in_use.get(id).is_some_and(|all| all.contains(&o.token))
                     && owner.profile.max_partitions.is_none()
                     && !failure.is_some_and(|failure| failure.members.contains(&o.member))

@@ -12,13 +12,25 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Why the guarantee does not cover a believer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Waiver {
+    /// A Kafka client was removed or replaced, or its group was deleted, and it has not rejoined
+    /// yet (`safety.md` 12).
     KafkaRemoved,
+    /// A static classic member has missed a rebalance (`safety.md` 12).
     KafkaMissedRebalance,
+    /// A Kafka client did not report its grant before its rebalance timeout, or before the topic
+    /// was deleted (`safety.md` 46).
     KafkaUnreported,
+    /// A member keeps working after its lease has expired. The sink must reject its writes
+    /// (`safety.md` 9).
     IgnoredLease,
+    /// The same, because the member's clock has stopped.
     StoppedClock,
+    /// The member was removed early. I22 checks the removal (`safety.md` 44).
     Takeover,
+    /// A forced deletion has released the member's holds (`safety.md` 13).
     ForcedDeletion,
+    /// The late join of an unknown, dead process has freed the grant with `predecessor_dead`
+    /// (`safety.md` 6).
     LateJoin,
 }
 

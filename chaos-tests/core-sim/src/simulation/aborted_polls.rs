@@ -88,7 +88,8 @@ impl Simulation {
     }
 
     /// A member is removed early only if its newest heartbeat was aborted one timeout ago, it is not
-    /// static, and most members were not cut off with it.
+    /// static, and most members were not cut off with it. Only members whose polls the leader
+    /// watches count as cut off, and joins in the same batch count as members.
     pub(super) fn check_takeover(&self, n: usize, b: &Batch, id: &MemberId) -> CheckResult {
         let group = &b.group;
         let Some(g) = self.replicas.nodes[n].shard.group(group) else { return Ok(()) };

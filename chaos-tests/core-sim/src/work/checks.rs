@@ -62,6 +62,8 @@ impl Run {
             })
     }
 
+    /// Records the state of each key. Only healthy keys count as idle, which excludes the time of a
+    /// pause or of an operator's suspension.
     fn sample(&mut self, now: u64) -> CheckResult {
         let (plan, g) = (&self.plan, self.w.group());
         for (n, s) in self.samples.iter_mut().enumerate() {
@@ -99,6 +101,7 @@ impl Run {
     }
 
     /// While nothing can start, only this many units stop besides those of the restarted worker.
+    /// A key that cannot start does not count as idle.
     fn check_risked(&mut self, units_max: usize) -> CheckResult {
         for (n, s) in self.samples.iter_mut().enumerate() {
             if s.is_healthy && s.is_failing && !self.orphans.contains(&n) {

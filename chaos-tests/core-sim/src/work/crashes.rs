@@ -1,4 +1,5 @@
 //! Measures automatic suspension: how soon it finds poison keys, and what it costs without them.
+//! These runs lose no messages, and have no keys that always fail.
 
 use super::{Plan, Run, Trouble};
 use baton_checkers::{CheckResult, InvariantViolation, violation};

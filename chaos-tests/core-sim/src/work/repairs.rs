@@ -1,5 +1,8 @@
 //! Runs whose workers back off as the libraries do. They bound the time from a repair until each key
 //! works and is shown as working, and what a bad key or a bad worker costs the others.
+//!
+//! If an outage ends before the first give-up, Baton cannot tell how long a failure takes, and gets
+//! `RECOVERY_MAX_MS` more to show the key as working.
 
 use super::{
     Run, TICK_MS,
