@@ -16,6 +16,7 @@ use baton_process_tests::{
 use baton_testkit::try_eventually;
 use serde_json::Value;
 use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     thread,
     time::{Duration, Instant},
 };
@@ -23,8 +24,6 @@ use std::{
 /// The broker has an address of its own, so that the clients still reach a node without it.
 const BROKER: usize = 253;
 const PORT: u16 = 9092;
-/// A client gives up a silent connection after a minute by default.
-const SETTINGS: &str = "socket.timeout.ms=10000";
 const KAFKA_PAUSE: Duration = Duration::from_secs(25);
 
 type Group<'a> = (Case<'a>, Vec<Member>);
@@ -52,7 +51,7 @@ pub fn run() -> Result<()> {
     let mut groups = Vec::new();
     for (target, protocol) in targets.iter().flat_map(|t| BOTH.iter().map(move |p| (t, p))) {
         let case = Case::new(client, protocol, target, &admin)?;
-        let mut members = vec![case.join_with(protocol, &case.group, &[("SETTINGS", SETTINGS)])?];
+        let mut members = vec![case.join()?];
         wait_for_partitions(&mut members, PARTITIONS)?;
         groups.push((case, members));
     }
@@ -123,15 +122,21 @@ fn check_outage(kafka: &mut Kafka, baton: &Baton) -> Result<()> {
     let handovers = || baton.logs().matches("NoUpstream").count();
     let before = handovers();
     ensure!(before > 0, "the cuts have logged no handover");
+    let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
-        let outage =
-            scope.spawn(|| kafka.interrupt(KAFKA_PAUSE).map(|()| thread::sleep(KAFKA_PAUSE)));
-        while !outage.is_finished() {
-            let cluster = baton.cluster();
-            ensure!(named(&cluster).is_empty(), "a node is blamed for Kafka's outage: {cluster}");
-            thread::sleep(Duration::from_millis(200));
-        }
-        outage.join().expect("no panic")
+        let watcher = scope.spawn(|| {
+            while !is_over.load(Relaxed) {
+                let cluster = baton.cluster();
+                ensure!(named(&cluster).is_empty(), "a node is blamed for the outage: {cluster}");
+                thread::sleep(Duration::from_millis(200));
+            }
+            Ok(())
+        });
+        // On this thread, because a process exits with the thread that started it.
+        let restarted = kafka.interrupt(KAFKA_PAUSE);
+        thread::sleep(KAFKA_PAUSE);
+        is_over.store(true, Relaxed);
+        restarted.and(watcher.join().expect("no panic"))
     })?;
     ensure!(handovers() == before, "Kafka's outage has moved leaderships");
     println!("Kafka was away for {KAFKA_PAUSE:?}: no node was named, and nothing moved");
