@@ -32,7 +32,6 @@ class Case(NamedTuple):
     version: int
     request: Callable[[list[str]], Message]
     results: str = "Groups"
-    share_max: float = SHARE_MAX
 
 
 def resources(groups: list[str]) -> Message:
@@ -59,9 +58,8 @@ CASES = [
     Case("OffsetFetch", 8, all_offsets),
     Case("DescribeShareGroupOffsets", 0, all_offsets),
     Case("DescribeConfigs", 4, resources, "Results"),
-    # Each change of settings copies the metadata. On loopback, that outweighs its round trips.
-    Case("IncrementalAlterConfigs", 1, resources, "Responses", share_max=1.5),
-    Case("AlterConfigs", 2, resources, "Responses", share_max=1.5),
+    Case("IncrementalAlterConfigs", 1, resources, "Responses"),
+    Case("AlterConfigs", 2, resources, "Responses"),
     Case("DeleteGroups", 2, names, "Results"),
 ]
 
@@ -129,7 +127,7 @@ def main() -> int:
             f"{case.api}: Kafka {at_kafka:.2f} s, Baton {at_baton:.2f} s,",
             f"one by one {one_by_one:.2f} s",
         )
-        if codes != expected or at_baton > case.share_max * one_by_one:
+        if codes != expected or at_baton > SHARE_MAX * one_by_one:
             print(f"{case.api} FAILED; error codes: Kafka {expected}, Baton {codes}")
             failed += 1
     return int(failed > 0)

@@ -5,6 +5,7 @@ use super::{
     encoding::{FeatureLevel, since_level_2, since_v0_2},
     ids::*,
     names::{NAME_MAX, check_id, check_topic_name},
+    shared_map::SharedMap,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,7 +91,7 @@ pub struct Metadata {
     /// before it may match more topics now.
     pub topics_made_at: u64,
     /// Settings that differ from the defaults, for each group that has any.
-    pub group_configs: BTreeMap<GroupId, Overrides>,
+    pub group_configs: SharedMap<GroupId, Overrides>,
     /// Node id → the random id of its data directory (`safety.md` 22).
     pub directories: BTreeMap<u64, u128>,
     /// Set by `CreateCluster`. No group is served before, so every leader knows them.
