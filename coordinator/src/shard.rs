@@ -27,6 +27,7 @@ mod last_heard;
 mod leader_group;
 mod leader_state;
 mod leadership;
+mod leaves;
 mod load;
 mod long_polls;
 mod memory;

@@ -188,7 +188,7 @@ const SHARD_LAYERS: Layers = &[
     // The data.
     &["actions", "bursts", "last_heard", "queued", "timers"],
     &["leader_group"],
-    &["group_timers"],
+    &["group_timers", "leaves"],
     &["leader_state"],
     &["fields"],
     // The leader's bookkeeping.

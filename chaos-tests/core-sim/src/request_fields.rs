@@ -58,7 +58,8 @@ fields! {
         / skip reason suspended_at_ms;
     // Only nodes set `streams`.
     ConsumerHeartbeat: version member made_id epoch instance_id rack rebalance_timeout_ms
-        subscribed_topics subscribed_regex assignor owned is_after_loss / skip client streams;
+        subscribed_topics subscribed_regex assignor owned is_after_loss ignores_leaves
+        / skip client streams;
     StreamsHeartbeat: version member epoch instance_id rack rebalance_timeout_ms topology active
         standby warmup process tags offsets end_offsets shutdown
         / skip client endpoint endpoint_epoch;

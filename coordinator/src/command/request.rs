@@ -314,6 +314,9 @@ pub struct ConsumerHeartbeat {
     /// The last response to the member may be lost, so this one repeats its assignment.
     #[serde(default, with = "since_v0_2", skip_serializing_if = "std::ops::Not::not")]
     pub is_after_loss: bool,
+    /// As a long poll, it does not end because other members leave. Long polls are not forwarded.
+    #[serde(skip)]
+    pub ignores_leaves: bool,
 }
 
 impl ConsumerHeartbeat {
@@ -327,6 +330,7 @@ impl ConsumerHeartbeat {
             instance_id: self.instance_id.clone(),
             rebalance_timeout_ms: -1,
             client: self.client.clone(),
+            ignores_leaves: self.ignores_leaves,
             ..Self::default()
         }
     }

@@ -24,7 +24,7 @@ pub(super) struct LeaderGroup {
     /// Members whose clients have sent another request before their heartbeat was decided, so that
     /// it must not become a long poll.
     pub(super) released: BTreeSet<MemberId>,
-    /// A member has left the classic group's generation, and no new one has joined.
+    /// The group rebalances only because members have left.
     pub(super) is_shrinking: bool,
     pub(super) contacts: Contacts,
     pub(super) last_heard: LastHeard,

@@ -7,22 +7,16 @@
 use super::{
     actions::{Action, Now},
     fields::Shard,
-    leader_group::{LeaderGroup, LongPoll},
+    leader_group::LongPoll,
     leader_state::{LeaderState, PendingResponse},
     queued::{CommandSource, QueuedCommand},
 };
 use crate::{
-    command::{classic::ClassicCommand, *},
+    command::*,
     decide,
     draft::Effect,
-    records::{ClassicRecord, Record},
     timer::Timer,
-    types::{
-        classic::{ClassicGroup, ClassicPhase},
-        config::Limits,
-        ids::*,
-        state::*,
-    },
+    types::{config::Limits, ids::*, state::*},
 };
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -176,20 +170,22 @@ pub(super) fn wake_long_polls(
     limits: &Limits,
     now: Now,
 ) {
-    if let Some(classic) = group.and_then(Group::as_classic).filter(|_| l.group(id).is_shrinking) {
-        let woken = l.group(id).long_polls.iter().filter(|(_, p)| !p.outlasts_leave(classic));
-        let woken = woken.map(|(member, _)| member.clone()).collect();
-        return requeue(l, id, woken, now);
-    }
+    let shrinking = group.filter(|_| l.group(id).is_shrinking);
+    let keeps_response = |member: &MemberId, poll: &LongPoll| {
+        shrinking.is_some_and(|g| poll.outlasts_leave(g)) && !changed.contains(member)
+    };
     // With a limit on moves, the next target waits until every member has the epoch of this one.
     let Some(g) = group.filter(|g| limits.is_large(g.members.len()) && !g.target_inputs.moves_left)
     else {
-        return requeue_long_polls(l, id, now);
+        let woken = l.group(id).long_polls.iter().filter(|(m, poll)| !keeps_response(m, poll));
+        let woken = woken.map(|(member, _)| member.clone()).collect();
+        return requeue(l, id, woken, now);
     };
     let mut woken: Vec<MemberId> = changed.iter().cloned().collect();
     let mut room = limits.step_heartbeats.max(1);
     for (member, poll) in &mut l.group_mut(id).long_polls {
-        if poll.has_its_target && poll.passed_over == Some(g.target_epoch) {
+        let is_up_to_date = poll.has_its_target && poll.passed_over == Some(g.target_epoch);
+        if is_up_to_date || keeps_response(member, poll) {
             continue;
         }
         if room == 0 && matches!(poll.response, Response::Heartbeat(_)) {
@@ -213,45 +209,6 @@ pub(super) fn wake_long_polls(
         }
     }
     requeue(l, id, woken, now);
-}
-
-impl LeaderGroup {
-    /// Notes whether a classic group rebalances only because members have left. `g` is the group
-    /// after the records.
-    pub(super) fn follow_leaves(&mut self, records: &[Record], g: &Group) {
-        let Some(classic) = g.as_classic().filter(|c| c.phase == ClassicPhase::Preparing) else {
-            self.is_shrinking = false;
-            return;
-        };
-        let is_new =
-            |member| classic.members.get(member).is_some_and(|m| m.assignment.0.is_empty());
-        for record in records {
-            let Record::Classic(record) = record else { continue };
-            match &**record {
-                ClassicRecord::Removed { .. } => self.is_shrinking = true,
-                ClassicRecord::Joined { member, .. } if is_new(member) => {
-                    self.is_shrinking = false;
-                    return;
-                }
-                _ => {}
-            }
-        }
-    }
-}
-
-impl LongPoll {
-    /// Whether the heartbeat keeps the response that was decided when it arrived, so that its member
-    /// learns of the rebalance from the next one (`safety.md` 36).
-    fn outlasts_leave(&self, classic: &ClassicGroup) -> bool {
-        let CommandSource::Request(Command::Classic(ClassicCommand::Heartbeat(h))) =
-            &self.command.source
-        else {
-            return false;
-        };
-        h.ignores_leaves
-            && h.generation == classic.generation
-            && classic.members.contains_key(&h.member)
-    }
 }
 
 /// When the partitions of a member change next.

@@ -103,6 +103,87 @@ fn a_change_of_a_large_group_wakes_only_members_whose_partitions_move() {
     assert_eq!(view(&w, b_waits).epoch, b.epoch + 1, "the response is not the old one");
 }
 
+/// Sends a heartbeat like librdkafka's that may become a long poll.
+fn wait_ignoring_leaves(w: &mut ShardHarness, member: &KafkaMember) -> Ticket {
+    let heartbeat = ConsumerHeartbeat { ignores_leaves: true, ..member.heartbeat() };
+    send(w, Command::ConsumerGroupHeartbeat(Box::new(heartbeat)), WAIT_MS)
+}
+
+fn leave(w: &mut ShardHarness, member: &KafkaMember) {
+    w.kafka_heartbeat(ConsumerHeartbeat { epoch: -1, ..member.heartbeat() }).unwrap();
+}
+
+fn assigned_count(w: &ShardHarness, ticket: Ticket) -> Option<usize> {
+    view(w, ticket).assignment.as_ref().map(|a| a[&TOPIC_ID].len())
+}
+
+/// Three members with four partitions each.
+fn settled_group(limits: Limits) -> (ShardHarness, [KafkaMember; 3]) {
+    let mut w = ShardHarness::with_limits(&[("t", 12)], limits);
+    let mut members = ["a", "b", "c"].map(|id| join(&mut w, id));
+    for _ in 0..2 {
+        for member in &mut members {
+            settle(&mut w, member);
+        }
+    }
+    (w, members)
+}
+
+#[test]
+fn a_consumer_that_ignores_leaves_gains_partitions_with_its_next_heartbeat() {
+    for limits in [Limits::default(), Limits { step_heartbeats: 1, ..Limits::default() }] {
+        let (mut w, [a, b, c]) = settled_group(limits);
+        let (patient, other) = (wait_ignoring_leaves(&mut w, &a), wait(&mut w, &b));
+        leave(&mut w, &c);
+        w.advance(100);
+        assert_eq!(assigned_count(&w, other), Some(6));
+        assert!(is_waiting(&w, patient));
+        w.advance(WAIT_MS);
+        assert_eq!((view(&w, patient).epoch, assigned_count(&w, patient)), (a.epoch, None));
+        let next = wait_ignoring_leaves(&mut w, &a);
+        assert_eq!(assigned_count(&w, next), Some(6));
+    }
+}
+
+#[test]
+fn a_consumer_that_ignores_leaves_hears_of_everything_else_at_once() {
+    for then in ["a member joins", "the topic grows", "it is removed"] {
+        let (mut w, [a, _, c]) = settled_group(Limits::default());
+        let patient = wait_ignoring_leaves(&mut w, &a);
+        leave(&mut w, &c);
+        w.advance(100);
+        assert!(is_waiting(&w, patient));
+        match then {
+            "a member joins" => {
+                join(&mut w, "d");
+                join(&mut w, "e");
+            }
+            "the topic grows" => {
+                let name = "t".into();
+                w.change_metadata(MetaCommand::DeclareTopic { name, partitions: 20, id_if_new: 8 });
+            }
+            _ => leave(&mut w, &a),
+        }
+        w.advance(100);
+        assert!(!is_waiting(&w, patient), "{then}");
+    }
+}
+
+#[test]
+fn a_consumer_that_ignores_leaves_takes_over_from_an_expired_member_at_once() {
+    let (mut w, mut members) = settled_group(Limits::default());
+    for member in &mut members {
+        w.renew_kafka(member);
+    }
+    let [mut a, mut b, _] = members;
+    w.advance(KAFKA_SESSION_MS - 500);
+    w.renew_kafka(&mut a);
+    w.renew_kafka(&mut b);
+    let patient = wait_ignoring_leaves(&mut w, &a);
+    w.advance(WAIT_MS - 1);
+    assert_eq!(assigned_count(&w, patient), Some(6));
+}
+
 #[test]
 fn a_response_waits_until_its_limit_or_another_request() {
     let mut w = ShardHarness::new(&[("t", 4)]);

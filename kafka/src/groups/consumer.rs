@@ -99,6 +99,7 @@ fn command(caller: &Caller, h: Heartbeat, level: FeatureLevel) -> ConsumerHeartb
         streams: None,
         // A full request still gets the assignment if its report is ignored.
         is_after_loss: is_premature || h.member_epoch > 0 && caller.heartbeats.is_after_loss(),
+        ignores_leaves: caller.heartbeats.may_lose_last_commit(),
     }
 }
 

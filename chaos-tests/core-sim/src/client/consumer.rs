@@ -21,6 +21,7 @@ impl KafkaClient {
             instance_id: self.instance.clone(),
             rebalance_timeout_ms: -1,
             is_after_loss: self.is_after_loss && !join,
+            ignores_leaves: self.is_librdkafka,
             ..ConsumerHeartbeat::default()
         };
         if self.phase == ClientPhase::Leaving {

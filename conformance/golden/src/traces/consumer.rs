@@ -45,6 +45,7 @@ pub fn heartbeat(w: &TraceReplay, rules: &KnownDifferences, s: &TraceStep) -> Co
         client: ClientInfo::default(),
         streams: None,
         is_after_loss: false,
+        ignores_leaves: false,
     }))
 }
 
