@@ -1,7 +1,12 @@
 //! The disks of a node and their faults: full, failing, damaged or lost disks, and restored copies.
 //! The operator follows `docs/operations/storage.md`; a node that must not return stays stopped.
 
-use super::{harness::Cluster, plan::Ms, runner::pause, step::Step};
+use super::{
+    harness::Cluster,
+    plan::Ms,
+    runner::pause,
+    step::{Damage, Step},
+};
 use baton_raft::faults;
 use baton_storage::{Crash, Disk, SimDisk, SimKv};
 use madsim::rand::{Rng, thread_rng};
@@ -132,7 +137,7 @@ async fn run_exclusive_step(cluster: &Arc<Cluster>, step: Step) -> bool {
         Step::FailSync { node, files, clean, down } => {
             fail_sync(cluster, node, files, clean, down).await
         }
-        Step::FlipBit { node, of, at, down } => flip_bit(cluster, node, of, at, down).await,
+        Step::FlipBit { node, damage, at, down } => flip_bit(cluster, node, damage, at, down).await,
         Step::EmptyDisk { node, ms } => start_with_empty_disk(cluster, node, ms).await,
         Step::RestoreOldCopy { node, age } => restore_old_copy(cluster, node, age).await,
         _ => false,
@@ -173,7 +178,7 @@ async fn fail_sync(cluster: &Arc<Cluster>, node: u64, files: bool, clean: bool, 
 
 /// Damages a file while the node is stopped. The node must refuse to start with a damaged log or
 /// snapshot, and start again with the original bytes. It replaces a damaged checkpoint store.
-async fn flip_bit(cluster: &Arc<Cluster>, node: u64, of: u64, at: u64, down: Ms) -> bool {
+async fn flip_bit(cluster: &Arc<Cluster>, node: u64, damage: Damage, at: u64, down: Ms) -> bool {
     if !cluster.is_up(node) {
         return false;
     }
@@ -181,7 +186,7 @@ async fn flip_bit(cluster: &Arc<Cluster>, node: u64, of: u64, at: u64, down: Ms)
     let d = disks(cluster, node);
     let whole = d.copy();
     cluster.with_control(node, |c| c.may_end = true);
-    if of == 2 {
+    if damage == Damage::Checkpoint {
         d.state.set_damaged();
         pause(down).await;
         cluster.restart(node);
@@ -198,7 +203,7 @@ async fn flip_bit(cluster: &Arc<Cluster>, node: u64, of: u64, at: u64, down: Ms)
         }
         return up;
     }
-    let disk = if of == 0 { &d.wal } else { &d.snapshots };
+    let disk = if damage == Damage::Log { &d.wal } else { &d.snapshots };
     let names = Disks::files(disk);
     let Some(name) = names.get(at as usize % names.len().max(1)) else {
         cluster.restart(node);

@@ -68,8 +68,8 @@ pub enum Step {
     /// The next sync of the log, or of a snapshot file, fails. With `clean` the kernel drops the
     /// unsynced data.
     FailSync { node: u64, files: bool, clean: bool, down: Ms },
-    /// One bit of the log (0) or of a snapshot (1) flips, or the checkpoint store is damaged (2).
-    FlipBit { node: u64, of: u64, at: u64, down: Ms },
+    /// One bit of the log or of a snapshot flips, or the checkpoint store is damaged.
+    FlipBit { node: u64, damage: Damage, at: u64, down: Ms },
     /// All disks of a node are restored from an old copy.
     RestoreOldCopy { node: u64, age: Ms },
     /// A node starts with an empty data directory under its id.
@@ -88,7 +88,7 @@ pub enum Step {
     /// member leaves.
     ResetOffsets { group: u64, to: i64 },
     /// A static member leaves or crashes, and another process replaces it under another member id.
-    ReplaceStaticMember { group: u64, how: u64, ms: Ms },
+    ReplaceStaticMember { group: u64, exit: Exit, ms: Ms },
     /// The followers have the newest entries but have not applied them when the leader crashes, and
     /// many clients send requests to the next leader.
     FailOverToLaggingFollower { shard: u64, ms: Ms },
@@ -162,8 +162,8 @@ pub enum Step {
     Leave { member: u64 },
     /// A member crashes.
     KillMember { member: u64 },
-    /// A member is disconnected: both directions (0), requests (1) or responses (2).
-    DisconnectMember { member: u64, how: u64, ms: Ms },
+    /// A member is disconnected.
+    DisconnectMember { member: u64, lost: Traffic, ms: Ms },
     /// A member is paused.
     PauseMember { member: u64, ms: Ms },
     /// The clock of a member stops while it continues to work. Leases cannot protect against that;
@@ -186,6 +186,31 @@ pub enum Step {
     SetSession { group: u64, ms: Ms },
     /// A long session is reduced to a quarter, and the leader crashes at once.
     LowerSessionAndKillLeader { group: u64, from: Ms, down: Ms },
+}
+
+/// The part of a node's data that is damaged.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Damage {
+    Log,
+    Snapshot,
+    Checkpoint,
+}
+
+/// How the first process of a static member ends.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Exit {
+    Leave,
+    Crash,
+    /// It crashes, and its successor joins with `predecessor_dead`.
+    DeclaredDead,
+}
+
+/// The messages between a member and the nodes.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Traffic {
+    All,
+    Requests,
+    Responses,
 }
 
 impl Step {

@@ -7,7 +7,7 @@ use super::{
     runner::{as_admin, pause, running_members},
     scenarios,
     sickness::Sickness,
-    step::Step,
+    step::{Step, Traffic},
 };
 use baton_client::{
     Admin, Error,
@@ -166,11 +166,11 @@ pub async fn run_workload_step(cluster: &Arc<Cluster>, topics: &Topics, step: St
 async fn run_member_fault(cluster: &Arc<Cluster>, step: Step, name: String, host: NodeId) -> bool {
     let net = NetSim::current();
     match step {
-        Step::DisconnectMember { how, ms, .. } => {
-            match how {
-                0 => net.clog_node(host),
-                1 => net.clog_node_out(host),
-                _ => net.clog_node_in(host),
+        Step::DisconnectMember { lost, ms, .. } => {
+            match lost {
+                Traffic::All => net.clog_node(host),
+                Traffic::Requests => net.clog_node_out(host),
+                Traffic::Responses => net.clog_node_in(host),
             }
             pause(ms).await;
             net.unclog_node(host);

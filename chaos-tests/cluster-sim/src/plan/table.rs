@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     events::{INSTALL, OFTEN, POINTS},
-    step::Step,
+    step::{Damage, Exit, Step, Traffic},
 };
 
 const SETS_VOTERS: Mixing =
@@ -163,11 +163,12 @@ pub static FAULTS: &[Fault] = &[
         clean: draw.pct(50),
         down: draw.down(),
     }),
-    row(Disk, "bit flipped in the log", 8, |draw| draw_damage(draw, 0)).single(1),
-    row(Disk, "bit flipped in a snapshot", 8, |draw| draw_damage(draw, 1))
+    row(Disk, "bit flipped in the log", 8, |draw| draw_damage(draw, Damage::Log)).single(1),
+    row(Disk, "bit flipped in a snapshot", 8, |draw| draw_damage(draw, Damage::Snapshot))
         .single(1)
         .needs(frequent_snapshots),
-    row(Disk, "checkpoint store damaged", 8, |draw| draw_damage(draw, 2)).single(1),
+    row(Disk, "checkpoint store damaged", 8, |draw| draw_damage(draw, Damage::Checkpoint))
+        .single(1),
     row(Disk, "empty disk refused", 8, |draw| Step::EmptyDisk {
         node: draw.node(),
         ms: draw.range(2_000, 5_000),
@@ -289,10 +290,18 @@ pub static FAULTS: &[Fault] = &[
         times: draw.range(2, 5),
         ms: draw.range(100, 1_800),
     }),
-    row(Member, "member disconnected: both directions", 8, |draw| draw_disconnection(draw, 0))
-        .single(1),
-    row(Member, "member disconnected: requests", 8, |draw| draw_disconnection(draw, 1)).single(1),
-    row(Member, "member disconnected: responses", 8, |draw| draw_disconnection(draw, 2)).single(1),
+    row(Member, "member disconnected: both directions", 8, |draw| {
+        draw_disconnection(draw, Traffic::All)
+    })
+    .single(1),
+    row(Member, "member disconnected: requests", 8, |draw| {
+        draw_disconnection(draw, Traffic::Requests)
+    })
+    .single(1),
+    row(Member, "member disconnected: responses", 8, |draw| {
+        draw_disconnection(draw, Traffic::Responses)
+    })
+    .single(1),
     row(Member, "member disconnected at the clock bound", 8, |draw| Step::DisconnectAtClockBound {
         member: draw.any(),
         ms: draw.plan.session_ms * 2,
@@ -333,8 +342,7 @@ pub static FAULTS: &[Fault] = &[
     .needs(busy_owners),
     row(Workload, "static member restarted", 8, |draw| Step::ReplaceStaticMember {
         group: draw.any(),
-        // The third way uses `predecessor_dead`, which needs an exemption.
-        how: draw.range(0, if draw.plan.strict { 1 } else { 2 }),
+        exit: draw_exit(draw),
         ms: draw.range(500, 4_000),
     })
     .single(1),
@@ -390,12 +398,21 @@ fn draw_failpoint(draw: &mut Draw, pauses: bool) -> Step {
     }
 }
 
-fn draw_damage(draw: &mut Draw, of: u64) -> Step {
-    Step::FlipBit { node: draw.node(), of, at: draw.rng.bits(), down: draw.down() / 2 }
+fn draw_damage(draw: &mut Draw, damage: Damage) -> Step {
+    Step::FlipBit { node: draw.node(), damage, at: draw.rng.bits(), down: draw.down() / 2 }
 }
 
-fn draw_disconnection(draw: &mut Draw, how: u64) -> Step {
-    Step::DisconnectMember { member: draw.any(), how, ms: draw.long() }
+fn draw_exit(draw: &mut Draw) -> Exit {
+    // `predecessor_dead` needs an exemption, so strict runs leave it out.
+    match draw.range(0, if draw.plan.strict { 1 } else { 2 }) {
+        0 => Exit::Leave,
+        1 => Exit::Crash,
+        _ => Exit::DeclaredDead,
+    }
+}
+
+fn draw_disconnection(draw: &mut Draw, lost: Traffic) -> Step {
+    Step::DisconnectMember { member: draw.any(), lost, ms: draw.long() }
 }
 
 fn frequent_commits(plan: &mut Plan) {

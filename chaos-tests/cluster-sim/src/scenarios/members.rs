@@ -7,7 +7,7 @@ use super::super::{
     node_faults,
     plan::Ms,
     runner::{as_admin, pause, running_members},
-    step::Step,
+    step::{Exit, Step},
     workload::{admin, delete, is_running, pick_member, sometimes_with_revision},
 };
 use baton_coordinator::types::ids::GroupId;
@@ -51,8 +51,8 @@ pub async fn run_scenario(cluster: &Arc<Cluster>, step: Step) -> bool {
         Step::ResetOffsets { group: g, to } => {
             reset_offsets(cluster, g % cluster.plan.groups, to).await
         }
-        Step::ReplaceStaticMember { group: g, how, ms } => {
-            replace_static_member(cluster, g % cluster.plan.groups, how, ms).await;
+        Step::ReplaceStaticMember { group: g, exit, ms } => {
+            replace_static_member(cluster, g % cluster.plan.groups, exit, ms).await;
             true
         }
         Step::ReviveReplacedMember { member, ms } => {
@@ -85,23 +85,22 @@ async fn reorder_responses(cluster: &Arc<Cluster>, member: (String, NodeId), by:
     is_running(cluster, &name)
 }
 
-/// The first process leaves (0), crashes (1), or crashes and is declared dead (2).
-async fn replace_static_member(cluster: &Arc<Cluster>, g: u64, how: u64, ms: Ms) {
+async fn replace_static_member(cluster: &Arc<Cluster>, g: u64, exit: Exit, ms: Ms) {
     let instance = format!("i{}", cluster.observed().processes.len());
     let first = members::start_instance(cluster, g, &instance, false);
     pause(ms + 500).await;
-    if how == 0 {
+    if exit == Exit::Leave {
         members::leave(cluster, &first)
     } else {
         members::kill(cluster, &first)
     }
-    if how == 2
+    if exit == Exit::DeclaredDead
         && let Some(p) = cluster.observed().processes.get_mut(&first)
     {
         p.removed = true;
     }
     pause(thread_rng().gen_range(1..800)).await;
-    members::start_instance(cluster, g, &instance, how == 2);
+    members::start_instance(cluster, g, &instance, exit == Exit::DeclaredDead);
 }
 
 /// Returns None unless the statement was accepted.

@@ -1,7 +1,7 @@
 //! The simulated cluster.
 
 use baton_cluster_sim::{
-    self as cluster, ClusterRunResult, DRIFT_PPM, FAULTS, Plan, PlannedStep, Report, Step,
+    self as cluster, ClusterRunResult, DRIFT_PPM, Exit, FAULTS, Plan, PlannedStep, Report, Step,
 };
 use baton_core_sim::{batch::seeds_of_test, plan::is_strict, totals::Totals};
 use baton_testkit::Count;
@@ -150,7 +150,7 @@ fn a_static_member_leaves_and_is_then_killed() {
         PlannedStep::new(
             6_000,
             "static member restarted",
-            Step::ReplaceStaticMember { group: 0, how: 1, ms: 2_000 },
+            Step::ReplaceStaticMember { group: 0, exit: Exit::Crash, ms: 2_000 },
         ),
         PlannedStep::new(8_000, "member leaves", Step::Leave { member: 1 }),
     ];
