@@ -80,18 +80,22 @@ def stop_groups(host: list[str], case: Case, address: str, topic: str) -> dict[s
             match line.split():
                 case ["owns", group, consumer, count]:
                     counts[group][consumer] = int(count)
-                    if list(counts[group].values()) == [2] * CONSUMERS and group not in stops:
-                        # The range covers every phase of the heartbeats and automatic commits.
-                        order = {"file": process.stdin, "flush": True}
-                        stop = [f"{group} {int(1000 * gaps[group])}"]
-                        stops[group] = threading.Timer(random.uniform(7, 12), print, stop, order)
-                        stops[group].start()
                 case ["processed", group, partition, offset]:
                     before = processed[group].get(int(partition), 0)
                     processed[group][int(partition)] = max(before, int(offset) + 1)
+                case _:
+                    continue
+            is_even = list(counts[group].values()) == [2] * CONSUMERS
+            if is_even and len(processed[group]) == PARTITIONS and group not in stops:
+                # The range covers every phase of the heartbeats and automatic commits.
+                order = {"file": process.stdin, "flush": True}
+                stop = [f"{group} {int(1000 * gaps[group])}"]
+                stops[group] = threading.Timer(random.uniform(7, 12), print, stop, order)
+                stops[group].start()
         deadline.cancel()
-    if process.returncode or sum(map(len, processed.values())) != len(GAPS) * PARTITIONS:
-        sys.exit(f"{case} did not finish at {address}: {dict(counts)}")
+    if process.returncode:
+        waiting = {group: (counts[group], processed[group]) for group in gaps.keys() - stops}
+        sys.exit(f"{case} exited with {process.returncode} at {address}; not started: {waiting}")
     return processed
 
 
