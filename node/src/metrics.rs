@@ -190,11 +190,12 @@ fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
 
 fn add_raft_groups(samples: &mut Samples, inner: &Inner) -> Result {
     let groups: Vec<(RaftGroup, ShardReport)> =
-        inner.raft_groups().map(|no| (no, inner.report(no))).collect();
+        inner.raft_groups().map(|group| (group, inner.report(group))).collect();
     let mut gauge = |name, help, only_hosted: bool, value: &dyn Fn(&ShardReport) -> u64| {
-        let reported = groups.iter().filter(|(no, _)| !only_hosted || inner.hosts(*no));
-        let named = reported.map(|(no, report)| {
-            let name = if *no == META { "meta".into() } else { format!("shard-{}", no.shard()) };
+        let reported = groups.iter().filter(|(group, _)| !only_hosted || inner.hosts(*group));
+        let named = reported.map(|(group, report)| {
+            let name =
+                if *group == META { "meta".into() } else { format!("shard-{}", group.shard()) };
             ([("raft_group", name)], value(report))
         });
         samples.labeled_gauge(name, help, named)
@@ -275,9 +276,9 @@ fn add_disk(samples: &mut Samples, inner: &Inner) -> Result {
 fn add_shards(samples: &mut Samples, inner: &Inner) -> Result {
     let (mut active, mut loading, mut stopped) = (0, 0, 0);
     let (mut queued, mut unwritten_history) = (0, 0);
-    for (no, shared) in inner.shard_groups().zip(&inner.shards) {
+    for (group, shared) in inner.shard_groups().zip(&inner.shards) {
         let is_stopped = shared.stopped().is_some();
-        let is_leader = inner.has_quorum(no) && inner.leads(no);
+        let is_leader = inner.has_quorum(group) && inner.leads(group);
         let shard = shared.shard();
         let is_serving = is_leader && shard.leading_term().is_some();
         queued += shard.queue_length();

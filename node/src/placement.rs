@@ -83,8 +83,8 @@ pub struct ShardSize {
 /// 4. *Even counts* of replicas.
 pub fn place(shards: &Shards, hosts: &Hosts) -> Placement {
     let mut plan = Plan::new(shards, hosts);
-    shards.keys().for_each(|no| plan.restore_redundancy(*no));
-    shards.keys().for_each(|no| plan.spread(*no));
+    shards.keys().for_each(|group| plan.restore_redundancy(*group));
+    shards.keys().for_each(|group| plan.spread(*group));
     // Each step leaves fewer nodes over budget, or more even counts, or less to copy. So this ends.
     while plan.make_room() || plan.even_out() || plan.undo_needless_move() {}
     plan.into_placement()

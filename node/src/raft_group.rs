@@ -26,7 +26,7 @@ impl fmt::Display for RaftGroup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             META => f.write_str("the topics and settings"),
-            no => write!(f, "shard {}", no.shard()),
+            group => write!(f, "shard {}", group.shard()),
         }
     }
 }

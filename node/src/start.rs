@@ -218,8 +218,8 @@ async fn start_empty(inner: &Arc<Inner>, raft: &RaftNode) -> Result<(), StartErr
     // Before the first vote: a node that dies while the cluster forms finds this mark at its next
     // start and continues. Without the mark it would count as a node that has lost its disk.
     raft.mark_used().await.map_err(|e| StartError::Log(e.to_string()))?;
-    for (no, machine) in inner.state_machines() {
-        raft.add_group(no, machine).await?;
+    for (group, machine) in inner.state_machines() {
+        raft.add_group(group, machine).await?;
     }
     Ok(())
 }
@@ -228,8 +228,8 @@ impl Inner {
     fn state_machines(&self) -> BTreeMap<u16, Box<dyn StateMachine>> {
         let mut machines: BTreeMap<u16, Box<dyn StateMachine>> = BTreeMap::new();
         machines.insert(META.0, Box::new(MetaStateMachine::new(self.meta.clone())));
-        for (no, shard) in (1..).zip(&self.shards) {
-            machines.insert(no, Box::new(ShardStateMachine::new(shard.clone())));
+        for (group, shard) in (1..).zip(&self.shards) {
+            machines.insert(group, Box::new(ShardStateMachine::new(shard.clone())));
         }
         machines
     }

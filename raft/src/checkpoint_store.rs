@@ -78,8 +78,8 @@ impl CheckpointStore {
         let opened = catch_unwind(AssertUnwindSafe(|| {
             let kv = location.open()?;
             let mut checked = BTreeMap::new();
-            for no in groups {
-                checked.insert(no, GroupCheckpoint::open(kv.clone(), no, ident)?);
+            for group in groups {
+                checked.insert(group, GroupCheckpoint::open(kv.clone(), group, ident)?);
             }
             Ok((kv, checked))
         }));
@@ -103,24 +103,24 @@ impl CheckpointStore {
     }
 
     /// Takes the checkpoint of a group out of the store, for its only writer.
-    pub(crate) fn group(&self, no: GroupNo) -> io::Result<GroupCheckpoint> {
-        let mut checkpoint = match self.lock().remove(&no) {
+    pub(crate) fn group(&self, group: GroupNo) -> io::Result<GroupCheckpoint> {
+        let mut checkpoint = match self.lock().remove(&group) {
             Some(checkpoint) => checkpoint,
-            None => GroupCheckpoint::open(self.kv.clone(), no, self.ident)?,
+            None => GroupCheckpoint::open(self.kv.clone(), group, self.ident)?,
         };
         checkpoint.turn = self.turn.clone();
         Ok(checkpoint)
     }
 
     /// Takes back the checkpoint of a group that has stopped, and may start again.
-    pub(crate) fn put_back(&self, no: GroupNo, checkpoint: GroupCheckpoint) {
-        self.lock().insert(no, checkpoint);
+    pub(crate) fn put_back(&self, group: GroupNo, checkpoint: GroupCheckpoint) {
+        self.lock().insert(group, checkpoint);
     }
 
     /// Reads the stored pairs of a group.
-    pub fn stored(&self, no: GroupNo) -> io::Result<CheckpointReader> {
-        self.lock().get(&no).map_or_else(
-            || GroupCheckpoint::open(self.kv.clone(), no, self.ident).map(|c| c.stored()),
+    pub fn stored(&self, group: GroupNo) -> io::Result<CheckpointReader> {
+        self.lock().get(&group).map_or_else(
+            || GroupCheckpoint::open(self.kv.clone(), group, self.ident).map(|c| c.stored()),
             |c| Ok(c.stored()),
         )
     }
@@ -147,10 +147,10 @@ pub async fn run(
         }
         let began = Instant::now();
         let Some(adapters) = adapters() else { return };
-        for (no, adapter) in adapters {
+        for (group, adapter) in adapters {
             if let Err(e) = adapter.checkpoint().await {
                 failure.report_failure(format!(
-                    "group {no}: the checkpoint cannot be written: {e}. No data is lost: repair \
+                    "group {group}: the checkpoint cannot be written: {e}. No data is lost: repair \
                      the disk, then restart the node"
                 ));
                 return;

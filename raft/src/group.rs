@@ -34,7 +34,7 @@ const FINISH_TIMEOUT: Duration = Duration::from_millis(50);
 const DECISION_TIME: Duration = Duration::from_millis(4);
 
 pub(crate) struct Shared {
-    no: GroupNo,
+    group: GroupNo,
     node: NodeId,
     pub(crate) raft: Raft,
     store: GroupLogStore,
@@ -82,7 +82,7 @@ fn position(index: Option<u64>) -> u64 {
 
 impl GroupHandle {
     pub(crate) fn new(
-        no: GroupNo,
+        group: GroupNo,
         node: NodeId,
         raft: Raft,
         store: GroupLogStore,
@@ -97,7 +97,7 @@ impl GroupHandle {
         let changes = ChangeWatch::start(raft.server_metrics(), raft_thread);
         GroupHandle {
             shared: Arc::new(Shared {
-                no,
+                group,
                 node,
                 raft,
                 store,
@@ -135,7 +135,7 @@ impl GroupHandle {
 
     /// Number of the group.
     pub fn number(&self) -> GroupNo {
-        self.shared.no
+        self.shared.group
     }
 
     /// Appends a payload if this node leads. Returns its index and the reply of the state machine
@@ -304,14 +304,14 @@ impl GroupHandle {
             node: s.node,
             voters: status.voters,
             leader: status.leader,
-            group: s.no,
+            group: s.group,
             election_min: Duration::from_millis(config.election_timeout_min),
             promise: Duration::from_millis(config.election_timeout_max),
         };
         let (turn, pause) = s.leader_contact.election_turn(&context, Instant::now());
         // An error means that the group has stopped, which `log_retention` reports.
         if turn && s.raft.trigger().elect(true).await.is_ok() {
-            tracing::debug!(group = s.no, "leader is silent, starting an election");
+            tracing::debug!(group = s.group, "leader is silent, starting an election");
         }
         pause
     }
@@ -323,7 +323,7 @@ impl GroupHandle {
     /// votes, but accepts neither entries nor snapshots. If only the meta group's replica is
     /// outvoted, this one follows its leader as usual, but does not lead either.
     pub fn follow_verdicts(&self, is_outvoted: impl Fn(GroupNo) -> bool) {
-        let is_frozen = is_outvoted(self.shared.no);
+        let is_frozen = is_outvoted(self.shared.group);
         self.shared.frozen.fetch_or(is_frozen, Ordering::SeqCst);
         if (is_frozen || is_outvoted(META)) && !self.shared.outvoted.swap(true, Ordering::SeqCst) {
             self.may_elect();
@@ -350,7 +350,7 @@ impl GroupHandle {
         if let Some((_, to)) = next
             && let Err(e) = self.transfer_leadership_to(to).await
         {
-            tracing::debug!(group = self.shared.no, to, error = e, "leadership transfer failed");
+            tracing::debug!(group = self.shared.group, to, error = e, "leadership transfer failed");
         }
     }
 

@@ -196,8 +196,8 @@ impl RaftNode {
         machines: BTreeMap<GroupNo, Box<dyn StateMachine>>,
     ) -> Result<(), RaftStartError> {
         self.count_start().await?;
-        for (no, machine) in machines {
-            self.add_group(no, machine).await?;
+        for (group, machine) in machines {
+            self.add_group(group, machine).await?;
         }
         Ok(())
     }
@@ -237,7 +237,7 @@ impl RaftNode {
         let adapters = move || {
             shared
                 .upgrade()
-                .map(|s| lock(&s.adapters).iter().map(|(no, h)| (*no, h.clone())).collect())
+                .map(|s| lock(&s.adapters).iter().map(|(group, h)| (*group, h.clone())).collect())
         };
         let every = Duration::from_millis(self.shared.config.checkpoint_ms.max(10));
         let task = tokio::spawn(checkpoint_store::run(
@@ -322,7 +322,7 @@ impl RaftNode {
     /// group is running.
     pub fn add_group(
         &self,
-        no: GroupNo,
+        group_no: GroupNo,
         machine: Box<dyn StateMachine>,
     ) -> BoxFuture<'_, Result<(), RaftStartError>> {
         Box::pin(async move {
@@ -330,35 +330,36 @@ impl RaftNode {
             let _adding = s.adding.lock().await;
             if s.closing.load(Ordering::SeqCst) {
                 return Err(RaftStartError::Group {
-                    group: no,
+                    group: group_no,
                     reason: "this node is stopping".into(),
                 });
             }
-            if lock(&s.groups).contains_key(&no) {
+            if lock(&s.groups).contains_key(&group_no) {
                 return Ok(());
             }
-            let (file, checkpoint) = ((s.snapshots)(no), s.checkpoints.group(no)?);
-            let log = lock(&s.logs).get(&no).cloned().unwrap_or_default();
-            let (log, checkpoint) = self.finish_removal(no, log, &file, checkpoint).await?;
-            let store = GroupLogStore::open(no, &log, s.writer.clone())?;
+            let (file, checkpoint) = ((s.snapshots)(group_no), s.checkpoints.group(group_no)?);
+            let log = lock(&s.logs).get(&group_no).cloned().unwrap_or_default();
+            let (log, checkpoint) = self.finish_removal(group_no, log, &file, checkpoint).await?;
+            let store = GroupLogStore::open(group_no, &log, s.writer.clone())?;
             let adapter =
-                StateMachineAdapter::open(no, machine, checkpoint, file, store.clone()).await?;
+                StateMachineAdapter::open(group_no, machine, checkpoint, file, store.clone())
+                    .await?;
             store.repair(s.config.node, adapter.last_applied()?).await?;
             let mut raft_config = s.raft_config.clone();
             Arc::make_mut(&mut raft_config).enable_elect = !store.lacks_removed_entries();
             let leader_contact = store.leader_contact.clone();
             let network = NetworkFactory {
                 peers: s.peers.clone(),
-                group: no,
+                group: group_no,
                 leader_contact: leader_contact.clone(),
             };
             // Spawns the tasks of the group on the runtime that it is called on.
             let raft =
                 Raft::new(s.config.node, raft_config, network, store.clone(), adapter.clone());
             let raft = (s.thread.executor.run(raft).await?)
-                .map_err(|e| RaftStartError::Group { group: no, reason: e.to_string() })?;
+                .map_err(|e| RaftStartError::Group { group: group_no, reason: e.to_string() })?;
             let handle = GroupHandle::new(
-                no,
+                group_no,
                 s.config.node,
                 raft,
                 store,
@@ -367,9 +368,9 @@ impl RaftNode {
                 &s.thread.executor,
             );
             handle.follow_verdicts(|group| s.config.refusal_store.was_outvoted(group));
-            lock(&s.logs).remove(&no);
-            lock(&s.groups).insert(no, handle);
-            lock(&s.adapters).insert(no, adapter);
+            lock(&s.logs).remove(&group_no);
+            lock(&s.groups).insert(group_no, handle);
+            lock(&s.adapters).insert(group_no, adapter);
             Ok(())
         })
     }
@@ -378,11 +379,12 @@ impl RaftNode {
     /// already in use.
     pub async fn initialize(
         &self,
-        no: GroupNo,
+        group_no: GroupNo,
         voters: BTreeMap<NodeId, String>,
     ) -> Result<(), String> {
-        let group =
-            self.group(no).ok_or_else(|| format!("group {no} is not running on this node"))?;
+        let group = self
+            .group(group_no)
+            .ok_or_else(|| format!("group {group_no} is not running on this node"))?;
         if group.is_used() {
             return Ok(());
         }
@@ -397,34 +399,34 @@ impl RaftNode {
     }
 
     /// Whether this node has ever taken part in the group. The group need not be running.
-    pub fn is_initialized(&self, no: GroupNo) -> bool {
-        if let Some(group) = lock(&self.shared.groups).get(&no) {
+    pub fn is_initialized(&self, group_no: GroupNo) -> bool {
+        if let Some(group) = lock(&self.shared.groups).get(&group_no) {
             return group.is_used();
         }
-        lock(&self.shared.logs).get(&no).is_some_and(|log| has_vote(log) || log.last > 0)
+        lock(&self.shared.logs).get(&group_no).is_some_and(|log| has_vote(log) || log.last > 0)
     }
 
-    pub(crate) fn replica(&self, no: GroupNo) -> Option<Replica> {
-        lock(&self.shared.groups).get(&no).map(|group| Replica::of(group, &self.shared.peers))
+    pub(crate) fn replica(&self, group_no: GroupNo) -> Option<Replica> {
+        lock(&self.shared.groups).get(&group_no).map(|group| Replica::of(group, &self.shared.peers))
     }
 
-    pub fn group(&self, no: GroupNo) -> Option<GroupHandle> {
-        lock(&self.shared.groups).get(&no).cloned()
+    pub fn group(&self, group: GroupNo) -> Option<GroupHandle> {
+        lock(&self.shared.groups).get(&group).cloned()
     }
 
     /// See [`GroupHandle::transfer_count`].
-    pub fn transfer_count(&self, no: GroupNo) -> Option<u64> {
-        Some(lock(&self.shared.groups).get(&no)?.transfer_count())
+    pub fn transfer_count(&self, group: GroupNo) -> Option<u64> {
+        Some(lock(&self.shared.groups).get(&group)?.transfer_count())
     }
 
     /// Returns the leader of a group that this node knows of.
-    pub fn leader(&self, no: GroupNo) -> Option<NodeId> {
-        lock(&self.shared.groups).get(&no)?.leader()
+    pub fn leader(&self, group: GroupNo) -> Option<NodeId> {
+        lock(&self.shared.groups).get(&group)?.leader()
     }
 
     /// The newest known term of the group, if this node has a vote in it as far as it knows.
-    pub fn term_as_voter(&self, no: GroupNo) -> Option<u64> {
-        lock(&self.shared.groups).get(&no)?.term_as_voter()
+    pub fn term_as_voter(&self, group: GroupNo) -> Option<u64> {
+        lock(&self.shared.groups).get(&group)?.term_as_voter()
     }
 
     /// Sends opaque bytes to the handler of another node, once, and returns the reply.
@@ -467,9 +469,9 @@ impl RaftNode {
         }
         let _adding = s.adding.lock().await;
         let groups = std::mem::take(&mut *lock(&s.groups));
-        for (no, group) in groups {
+        for (group_no, group) in groups {
             if let Err(e) = group.raft().shutdown().await {
-                tracing::warn!(group = no, error = %e, "group did not stop cleanly");
+                tracing::warn!(group = group_no, error = %e, "group did not stop cleanly");
             }
         }
         // Waits for the task: aborting it would lose a checkpoint that is being written.

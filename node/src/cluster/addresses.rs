@@ -28,24 +28,28 @@ pub async fn follow(inner: Arc<Inner>) {
         {
             tracing::debug!(%error, "this node's start has not been recorded yet");
         }
-        for no in inner.raft_groups() {
-            store_moved(&inner, no).await;
+        for group in inner.raft_groups() {
+            store_moved(&inner, group).await;
         }
     }
 }
 
 /// Stores the addresses of moved nodes, if this node leads Raft group `no`.
-async fn store_moved(inner: &Inner, no: RaftGroup) {
+async fn store_moved(inner: &Inner, raft_group: RaftGroup) {
     let Some(raft) = inner.raft.get() else { return };
-    let Some(group) = raft.group(no.0).filter(|group| group.status().is_leader) else { return };
+    let Some(group) = raft.group(raft_group.0).filter(|group| group.status().is_leader) else {
+        return;
+    };
     let (mut moved, members) = (raft.addresses_in_use(), group.members());
     moved.retain(|node, address| members.get(node).is_some_and(|stored| stored != address));
     if moved.is_empty() || group.settled_voters().is_none() {
         return;
     }
     match in_time(group.set_addresses(moved.clone())).await {
-        Ok(()) if no == META => tracing::info!(nodes = ?moved, "stored new node addresses"),
+        Ok(()) if raft_group == META => tracing::info!(nodes = ?moved, "stored new node addresses"),
         Ok(()) => {}
-        Err(reason) => tracing::debug!(group = no.0, %reason, "address not stored yet, retrying"),
+        Err(reason) => {
+            tracing::debug!(group = raft_group.0, %reason, "address not stored yet, retrying")
+        }
     }
 }

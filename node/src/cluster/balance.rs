@@ -39,13 +39,15 @@ impl Balancer {
         if is_new {
             return Some(wanted);
         }
-        for no in inner.shard_groups() {
-            if self.is_due(inner, view, no) {
-                self.due_since.insert(no, was_due_since.get(&no).copied().unwrap_or(inner.now()));
+        for group in inner.shard_groups() {
+            if self.is_due(inner, view, group) {
+                self.due_since
+                    .insert(group, was_due_since.get(&group).copied().unwrap_or(inner.now()));
             }
         }
-        let may_move =
-            |no| self.due_since.get(&no).is_some_and(|since| !awaits_expiry(inner, no, *since));
+        let may_move = |group| {
+            self.due_since.get(&group).is_some_and(|since| !awaits_expiry(inner, group, *since))
+        };
         view.next_balancing_move(this, may_move)
     }
 
@@ -55,7 +57,8 @@ impl Balancer {
     }
 
     fn is_cluster_new(&mut self, inner: &Inner, view: &View) -> bool {
-        let has_leader = |no| view.groups.get(&no).is_some_and(|group| group.leader.is_some());
+        let has_leader =
+            |raft_group| view.groups.get(&raft_group).is_some_and(|group| group.leader.is_some());
         if inner.now() < self.new_until && inner.shard_groups().all(has_leader) {
             // A node that has just started may be unfit for a moment, and get no shard yet.
             let is_even = view.available().count() == view.nodes.len()
@@ -68,11 +71,11 @@ impl Balancer {
     }
 
     /// Whether this node has led a steady shard for longer than its longest session.
-    fn is_due(&self, inner: &Inner, view: &View, no: RaftGroup) -> bool {
-        if inner.now() < self.paused_until || !view.is_steady(no, inner.config.steady_ms) {
+    fn is_due(&self, inner: &Inner, view: &View, group: RaftGroup) -> bool {
+        if inner.now() < self.paused_until || !view.is_steady(group, inner.config.steady_ms) {
             return false;
         }
-        let shard = inner.shards[usize::from(no.shard())].shard();
+        let shard = inner.shards[usize::from(group.shard())].shard();
         let served_ms = shard.served_ms(inner.config.clock.now());
         served_ms.is_some_and(|ms| ms >= shard.longest_session_ms() + EXPIRY_MS)
     }
@@ -80,9 +83,9 @@ impl Balancer {
 
 /// Whether an owner has been silent, or a partition held, since before `since`. Later ones do not
 /// count, so a worker in a crash loop delays the shard by one session at most.
-fn awaits_expiry(inner: &Inner, no: RaftGroup, since: Millis) -> bool {
+fn awaits_expiry(inner: &Inner, group: RaftGroup, since: Millis) -> bool {
     let now = inner.config.clock.now();
-    let shard = inner.shards[usize::from(no.shard())].shard();
+    let shard = inner.shards[usize::from(group.shard())].shard();
     let silences = shard.silent_groups(None, now).into_values().map(|silence| silence.for_ms);
     silences.chain(shard.oldest_hold_ms(now)).any(|ms| since + ms > now.mono_ms)
 }

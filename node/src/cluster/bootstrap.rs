@@ -141,12 +141,16 @@ pub async fn initialize_groups(inner: Arc<Inner>) {
     while !raft.is_initialized(META.0) && !all_forming(&inner).await {
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    for no in inner.raft_groups() {
-        while !raft.is_initialized(no.0) {
-            match raft.initialize(no.0, inner.config.peers.clone()).await {
+    for raft_group in inner.raft_groups() {
+        while !raft.is_initialized(raft_group.0) {
+            match raft.initialize(raft_group.0, inner.config.peers.clone()).await {
                 Ok(()) => break,
                 Err(reason) => {
-                    tracing::warn!(group = no.0, %reason, "cannot initialize a Raft group, retrying");
+                    tracing::warn!(
+                        group = raft_group.0,
+                        %reason,
+                        "cannot initialize a Raft group, retrying"
+                    );
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             }

@@ -70,7 +70,7 @@ impl Inner {
         let others: Nodes = self.nodes().into_keys().filter(|other| *other != node).collect();
         let states = self.node_states(&others).await;
         let is_available = |voter: &NodeId| states.get(voter) == Some(&State::Available);
-        let mut groups = self.raft_groups().map(|no| self.report(no).voters);
+        let mut groups = self.raft_groups().map(|group| self.report(group).voters);
         match groups.find(|voters| voters.contains(&node) && !voters.iter().any(is_available)) {
             None => Ok(()),
             Some(voters) if voters.len() == 1 => {

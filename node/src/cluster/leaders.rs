@@ -48,11 +48,11 @@ pub async fn run(inner: Arc<Inner>, is_founder: bool) {
 pub fn set_campaigns(inner: &Inner, view: &View) {
     let this = inner.config.node;
     let mut lacks_space = false;
-    for no in inner.raft_groups() {
-        let Some(group) = inner.group(no) else { continue };
-        let may_campaign = view.may_campaign(this, no);
+    for raft_group in inner.raft_groups() {
+        let Some(group) = inner.group(raft_group) else { continue };
+        let may_campaign = view.may_campaign(this, raft_group);
         group.allow_elections(may_campaign);
-        lacks_space |= !may_campaign && view.reasons(this, no).contains(&Reason::DiskFull);
+        lacks_space |= !may_campaign && view.reasons(this, raft_group).contains(&Reason::DiskFull);
     }
     lock(&inner.work).gives_way_for_space = lacks_space;
 }
@@ -60,11 +60,16 @@ pub fn set_campaigns(inner: &Inner, view: &View) {
 /// Asks for every transfer that the policy wants of this node. Returns whether it wants any.
 pub async fn hand_over(inner: &Inner, view: &View) -> bool {
     let handovers = view.handovers(inner.config.node);
-    for Handover { group: no, reason, successors } in &handovers {
-        let Some(group) = inner.group(*no) else { continue };
+    for Handover { group: raft_group, reason, successors } in &handovers {
+        let Some(group) = inner.group(*raft_group) else { continue };
         for &to in successors {
             if let Err(why) = group.transfer_leadership_to(to).await {
-                tracing::debug!(group = no.0, to, reason = %why, "leadership not transferred");
+                tracing::debug!(
+                    group = raft_group.0,
+                    to,
+                    reason = %why,
+                    "leadership not transferred"
+                );
                 continue;
             }
             if reason.is_about_writes() {
@@ -72,7 +77,12 @@ pub async fn hand_over(inner: &Inner, view: &View) -> bool {
                 inner.status_wanted.notify_one();
             }
             if *reason != Reason::Draining {
-                tracing::warn!(group = no.0, to, ?reason, "this node hands over a leadership");
+                tracing::warn!(
+                    group = raft_group.0,
+                    to,
+                    ?reason,
+                    "this node hands over a leadership"
+                );
             }
             break;
         }
@@ -82,21 +92,21 @@ pub async fn hand_over(inner: &Inner, view: &View) -> bool {
 
 /// Moves one shard for the sake of balance, if that is due. Returns whether it has moved.
 async fn balance(inner: &Inner, balancer: &mut Balancer, view: &View) -> bool {
-    let Some((no, to)) = balancer.next_move(inner, view) else { return false };
+    let Some((group, to)) = balancer.next_move(inner, view) else { return false };
     // The successor may have stopped or begun to drain since its last status.
     if ping(inner, to, inner.own_status(), PING_TIMEOUT).await.is_none()
-        || balancer.next_move(inner, &inner.leadership_view()) != Some((no, to))
+        || balancer.next_move(inner, &inner.leadership_view()) != Some((group, to))
     {
         return false;
     }
-    if let Err(reason) = inner.transfer_local(no.shard(), to).await {
-        tracing::debug!(shard = no.shard(), to, %reason, "leadership not transferred");
+    if let Err(reason) = inner.transfer_local(group.shard(), to).await {
+        tracing::debug!(shard = group.shard(), to, %reason, "leadership not transferred");
         return false;
     }
     // On a slow link, the transfer takes several times as long.
     for _ in 0..4 {
         tokio::time::sleep(TRANSFER_TIME).await;
-        if inner.leader(no) == Some(to) {
+        if inner.leader(group) == Some(to) {
             return true;
         }
     }
@@ -121,7 +131,7 @@ pub async fn fresh_view(inner: &Inner, own: NodeStatus) -> View {
 /// down. The caller has marked the node as draining.
 pub async fn drain(inner: &Inner) {
     let _one_at_a_time = inner.transferring.lock().await;
-    let leads_any = || inner.raft_groups().any(|no| inner.leads(no));
+    let leads_any = || inner.raft_groups().any(|group| inner.leads(group));
     let end = inner.now() + DRAIN_MS;
     while inner.now() < end && inner.draining.load(Ordering::Acquire) {
         let view = fresh_view(inner, inner.own_status()).await;
@@ -147,7 +157,7 @@ pub async fn drain(inner: &Inner) {
 /// draining if it has restarted or was unreachable. It would never move the shard itself, because it
 /// no longer learns the voters of the meta group.
 pub async fn reclaim_from_removed_nodes(inner: &Inner, cluster: &Nodes) {
-    let leaders = inner.shard_groups().filter_map(|no| inner.leader(no));
+    let leaders = inner.shard_groups().filter_map(|raft_group| inner.leader(raft_group));
     for removed in leaders.filter(|leader| !cluster.contains(leader)).collect::<Nodes>() {
         let mut view = inner.leadership_view();
         view.nodes.retain(|node, _| cluster.contains(node));

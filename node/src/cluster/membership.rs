@@ -64,7 +64,7 @@ impl Inner {
 
     /// The number of Raft groups that a node leads, as far as this node knows.
     fn led_by(&self, node: NodeId) -> usize {
-        self.raft_groups().filter(|no| self.leader(*no) == Some(node)).count()
+        self.raft_groups().filter(|group| self.leader(*group) == Some(node)).count()
     }
 
     /// One step of a change. The error says why the change is refused.
@@ -168,8 +168,8 @@ impl Inner {
 
     /// Refuses to remove a node that a shard without a quorum needs. Such a shard cannot move.
     fn check_replicas(&self, node: NodeId, down: &Nodes) -> Result<(), String> {
-        let is_needed = |no: &RaftGroup| {
-            let ShardReport { voters, members, .. } = self.report(*no);
+        let is_needed = |group: &RaftGroup| {
+            let ShardReport { voters, members, .. } = self.report(*group);
             // Nobody reports a shard whose voters are all down.
             let has_replica =
                 if voters.is_empty() { down.contains(&node) } else { members.contains(&node) };
@@ -204,20 +204,21 @@ impl Inner {
             }
         }
         let placement = place(&shards, &hosts);
-        let is_placed = |no: &RaftGroup| {
-            let Some(voters) = placement.get(no) else {
+        let is_placed = |group: &RaftGroup| {
+            let Some(voters) = placement.get(group) else {
                 return self.places_by_facts() && !is_undecided;
             };
-            let shard = self.report(*no);
+            let shard = self.report(*group);
             let members = if self.data_is_on_members() { voters } else { cluster };
             shard.settled && shard.voters == *voters && shard.members == *members
         };
-        let mut moving: Vec<RaftGroup> = self.shard_groups().filter(|no| !is_placed(no)).collect();
+        let mut moving: Vec<RaftGroup> =
+            self.shard_groups().filter(|group| !is_placed(group)).collect();
         let done = moving.is_empty() && !(added.is_some() && is_undecided);
         let (all, nodes) = (usize::from(self.config.shards), list(cluster));
         let detail =
             format!("{} of {all} shards are in place on nodes {nodes}", all - moving.len());
-        moving.retain(|no| !self.has_quorum(*no));
+        moving.retain(|group| !self.has_quorum(*group));
         if !moving.is_empty() {
             notes += &format!("; waiting for a quorum in {}", name_shards(&moving));
         }
@@ -230,6 +231,6 @@ impl Inner {
 
 /// For example `shards 0, 3`.
 fn name_shards(shards: &[RaftGroup]) -> String {
-    let numbers: Vec<String> = shards.iter().map(|no| no.shard().to_string()).collect();
+    let numbers: Vec<String> = shards.iter().map(|group| group.shard().to_string()).collect();
     format!("shard{} {}", if shards.len() == 1 { "" } else { "s" }, numbers.join(", "))
 }

@@ -42,12 +42,12 @@ async fn remove_if_moved(
     inner: &Arc<Inner>,
     shared: &Arc<SharedShard>,
 ) -> Result<(), baton_raft::RaftStartError> {
-    let no = RaftGroup::of(shared.id);
-    let may_have_moved = !inner.hosts(no) || shared.moved_in.load(Ordering::Acquire) > 0;
-    if !may_have_moved || inner.group(no).is_none_or(|group| !group.has_data()) {
+    let raft_group = RaftGroup::of(shared.id);
+    let may_have_moved = !inner.hosts(raft_group) || shared.moved_in.load(Ordering::Acquire) > 0;
+    if !may_have_moved || inner.group(raft_group).is_none_or(|group| !group.has_data()) {
         return Ok(());
     }
-    let (Some(report), Some(raft)) = (inner.peer_report(no), inner.raft.get()) else {
+    let (Some(report), Some(raft)) = (inner.peer_report(raft_group), inner.raft.get()) else {
         return Ok(());
     };
     let Some(leader) = report.leader else { return Ok(()) };
@@ -55,8 +55,8 @@ async fn remove_if_moved(
         return Ok(());
     }
     // A diverged replica may hold the only copy of a write. Its term can even be the higher one.
-    let is_sound = inner.standing(inner.config.node, no) == Standing::Sound;
-    if !is_sound || !raft.agrees_with(no.0, leader).await || inner.hosts(no) {
+    let is_sound = inner.standing(inner.config.node, raft_group) == Standing::Sound;
+    if !is_sound || !raft.agrees_with(raft_group.0, leader).await || inner.hosts(raft_group) {
         return Ok(());
     }
     let (asker, shard) = (inner.clone(), shared.id);
@@ -72,7 +72,7 @@ async fn remove_if_moved(
         emptied.clear();
         Box::new(ShardStateMachine::new(emptied)) as _
     };
-    if raft.remove_data(no.0, has_left, start_empty).await? {
+    if raft.remove_data(raft_group.0, has_left, start_empty).await? {
         inner.start_driver(shared);
         tracing::info!(shard, members = ?report.members,
             "shard has moved, removing its local data");

@@ -38,12 +38,12 @@ pub async fn place_shards(inner: Arc<Inner>) {
         nodes.retain(|node, _| cluster.contains(node));
         let only_voters = inner.data_is_on_members();
         let (shards, hosts) = inner.placement_facts(&cluster);
-        for (no, voters) in place(&shards, &hosts) {
-            let Some(shard) = inner.group(no).filter(|g| g.status().is_leader) else { continue };
+        for (group, voters) in place(&shards, &hosts) {
+            let Some(shard) = inner.group(group).filter(|g| g.status().is_leader) else { continue };
             let mut nodes = nodes.clone();
             nodes.retain(|node, _| !only_voters || voters.contains(node));
             if let Err(reason) = change_members(&shard, voters, &nodes).await {
-                tracing::debug!(shard = no.shard(), %reason, "voters not changed yet, retrying");
+                tracing::debug!(shard = group.shard(), %reason, "voters not changed yet, retrying");
             }
         }
         if inner.leads(META) && inner.quorum_answers(META) {
@@ -72,7 +72,12 @@ async fn change_members(
     let change = async {
         // This also completes a change that another leader has begun.
         if shard.settled_voters().as_ref() != Some(&wanted) {
-            tracing::info!(shard = shard.number() - 1, from = ?voters, to = ?wanted, "moving votes");
+            tracing::info!(
+                shard = shard.number() - 1,
+                from = ?voters,
+                to = ?wanted,
+                "moving votes"
+            );
             shard.move_votes(wanted).await?;
         }
         let gone: Nodes = shard.members().into_keys().filter(|n| !nodes.contains_key(n)).collect();

@@ -15,17 +15,18 @@ use std::collections::BTreeMap;
 impl Inner {
     pub fn checksum_reports(&self) -> BTreeMap<RaftGroup, ChecksumReport> {
         // A diverged replica is kept after its shard has moved.
-        let is_kept = |no| self.standing(self.config.node, no) != Standing::Sound;
-        let hosted = self.raft_groups().filter(|no| self.hosts(*no) || is_kept(*no));
-        hosted.filter_map(|no| Some((no, self.checksums(no).report()?))).collect()
+        let is_kept = |group| self.standing(self.config.node, group) != Standing::Sound;
+        let hosted = self.raft_groups().filter(|group| self.hosts(*group) || is_kept(*group));
+        hosted.filter_map(|group| Some((group, self.checksums(group).report()?))).collect()
     }
 
     /// Continues with the verdicts of earlier processes.
     pub fn restore_verdicts(&self) {
-        for no in self.raft_groups().filter(|no| self.config.raft.refusal_store.was_outvoted(no.0))
+        for group in
+            self.raft_groups().filter(|group| self.config.raft.refusal_store.was_outvoted(group.0))
         {
-            self.checksums(no).restore_verdict();
-            log_standing(no, Standing::Outvoted, &BTreeMap::new());
+            self.checksums(group).restore_verdict();
+            log_standing(group, Standing::Outvoted, &BTreeMap::new());
         }
     }
 
@@ -34,58 +35,59 @@ impl Inner {
         let now = self.now();
         let alive: Nodes =
             lock(&self.peers).iter().filter(|(_, p)| p.is_alive(now)).map(|(id, _)| *id).collect();
-        for no in self.raft_groups() {
-            let Some(group) = self.group(no) else { continue };
+        for raft_group in self.raft_groups() {
+            let Some(group) = self.group(raft_group) else { continue };
             let voters = group.voters();
             let (before, standing, differing) = {
-                let mut checksums = self.checksums(no);
+                let mut checksums = self.checksums(raft_group);
                 let before = checksums.standing();
-                checksums.receive(from, reports.get(&no));
+                checksums.receive(from, reports.get(&raft_group));
                 checksums.judge(&voters, |node| alive.contains(&node));
                 (before, checksums.standing(), checksums.differing())
             };
-            group.follow_verdicts(|no| self.is_out_of_use(RaftGroup(no)));
+            group.follow_verdicts(|raft_group| self.is_out_of_use(RaftGroup(raft_group)));
             if standing != before {
                 if standing == Standing::Outvoted {
-                    self.store_verdict(no);
+                    self.store_verdict(raft_group);
                 }
-                log_standing(no, standing, &differing);
+                log_standing(raft_group, standing, &differing);
                 self.status_wanted.notify_one();
             }
         }
     }
 
-    fn store_verdict(&self, no: RaftGroup) {
-        if let Err(error) = self.config.raft.refusal_store.mark_outvoted(no.0) {
+    fn store_verdict(&self, group: RaftGroup) {
+        if let Err(error) = self.config.raft.refusal_store.mark_outvoted(group.0) {
             tracing::error!(
                 %error,
-                "cannot mark this node's replica of {no} as outvoted: do not restart this node"
+                "cannot mark this node's replica of {group} as outvoted: do not restart this node"
             );
         }
     }
 
     /// The Raft groups in which a node differs from a peer, and is not backed by a quorum.
     pub fn diverged_groups(&self, node: NodeId) -> impl Iterator<Item = RaftGroup> {
-        self.raft_groups().filter(move |no| self.standing(node, *no) != Standing::Sound)
+        self.raft_groups().filter(move |group| self.standing(node, *group) != Standing::Sound)
     }
 
     /// The same for people.
     pub fn describe_divergence(&self, node: NodeId) -> Option<String> {
-        let groups: Vec<String> = self.diverged_groups(node).map(|no| no.to_string()).collect();
+        let groups: Vec<String> =
+            self.diverged_groups(node).map(|group| group.to_string()).collect();
         (!groups.is_empty()).then(|| groups.join(", "))
     }
 }
 
-fn log_standing(no: RaftGroup, standing: Standing, differing: &BTreeMap<NodeId, u64>) {
+fn log_standing(group: RaftGroup, standing: Standing, differing: &BTreeMap<NodeId, u64>) {
     let consequence = match standing {
-        Standing::Sound => return tracing::info!("this node's replica of {no} is not in doubt"),
+        Standing::Sound => return tracing::info!("this node's replica of {group} is not in doubt"),
         Standing::Disputed => "no quorum agrees with either side yet",
         Standing::Outvoted => "this node is outvoted, and its replica is out of use",
     };
     tracing::error!(
         differing_nodes = ?differing.keys(),
         index = differing.values().min(),
-        "replicas of {no} have diverged: {consequence}. Keep all data directories, and follow \
+        "replicas of {group} have diverged: {consequence}. Keep all data directories, and follow \
          BatonReplicaDiverged in the runbook"
     );
 }
@@ -93,6 +95,6 @@ fn log_standing(no: RaftGroup, standing: Standing, differing: &BTreeMap<NodeId, 
 impl Node {
     /// Whether some checksum of this node differed from a peer's at the last comparison.
     pub fn differs_from_a_peer(&self) -> bool {
-        self.0.raft_groups().any(|no| !self.0.checksums(no).differing().is_empty())
+        self.0.raft_groups().any(|group| !self.0.checksums(group).differing().is_empty())
     }
 }

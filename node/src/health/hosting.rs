@@ -21,18 +21,18 @@ impl Inner {
         // Without this limit, a node would get back what has just filled its disk.
         let has_run_out = lock(&self.work).has_run_out_of_space;
         let disk = self.group(META).and_then(|meta| meta.disk_space()).filter(|_| has_run_out);
-        let size = |no: RaftGroup| {
-            let shard = &self.shards[usize::from(no.shard())];
+        let size = |group: RaftGroup| {
+            let shard = &self.shards[usize::from(group.shard())];
             let state_bytes = shard.bytes.load(Relaxed);
             let disk_bytes = DISK_FACTOR * (state_bytes + shard.history_bytes.load(Relaxed));
-            (no, ShardSize { state_bytes, disk_bytes })
+            (group, ShardSize { state_bytes, disk_bytes })
         };
         let (used_bytes, total_bytes) = (self.budget.used(), self.config.state_budget);
         Hosting {
             zone: self.config.zone.clone(),
             state_budget: Usage { used_bytes, total_bytes },
             spare_disk_bytes: disk.map(|(_, free, wanted)| free.saturating_sub(wanted)),
-            sizes: self.shard_groups().filter(|no| self.hosts(*no)).map(size).collect(),
+            sizes: self.shard_groups().filter(|group| self.hosts(*group)).map(size).collect(),
         }
     }
 
@@ -53,8 +53,8 @@ impl Inner {
     ) -> BTreeMap<RaftGroup, ShardSize> {
         let mut sizes = BTreeMap::<RaftGroup, ShardSize>::new();
         let running = hostings.iter().filter(|(node, _)| self.is_alive(**node));
-        for (no, size) in running.flat_map(|(_, hosting)| &hosting.sizes) {
-            let largest = sizes.entry(*no).or_default();
+        for (group, size) in running.flat_map(|(_, hosting)| &hosting.sizes) {
+            let largest = sizes.entry(*group).or_default();
             largest.state_bytes = largest.state_bytes.max(size.state_bytes);
             largest.disk_bytes = largest.disk_bytes.max(size.disk_bytes);
         }
@@ -70,9 +70,10 @@ impl Inner {
     pub fn placement_facts(&self, cluster: &Nodes) -> (Shards, Hosts) {
         let hostings = self.hostings();
         let sizes = self.shard_sizes(&hostings);
-        let facts = |no| {
-            let (report, size) = (self.report(no), sizes.get(&no).copied().unwrap_or_default());
-            (no, ShardFacts { voters: report.voters, members: report.members, size })
+        let facts = |group| {
+            let (report, size) =
+                (self.report(group), sizes.get(&group).copied().unwrap_or_default());
+            (group, ShardFacts { voters: report.voters, members: report.members, size })
         };
         let mut shards: Shards = self.shard_groups().map(facts).collect();
         shards.retain(|_, shard| !shard.voters.is_empty());

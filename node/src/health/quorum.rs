@@ -47,7 +47,9 @@ impl Inner {
     pub fn lacks_quorum(&self, replicas: &Replicas) -> bool {
         match replicas {
             Replicas::Metadata => !self.has_quorum(META),
-            Replicas::AllShards => self.shard_groups().any(|no| !self.has_quorum(no)),
+            Replicas::AllShards => {
+                self.shard_groups().any(|raft_group| !self.has_quorum(raft_group))
+            }
             Replicas::ShardOf(group) => !self.has_quorum(self.raft_group_of(group)),
         }
     }
@@ -104,12 +106,12 @@ impl Inner {
     /// Why an outvoted node is not ready. It can forward the requests for a shard, so it stays
     /// ready if no other node is better off.
     fn outvoted_data(&self) -> Option<String> {
-        let no = self.raft_groups().find(|no| self.is_out_of_use(*no))?;
-        let is_sound = |node| self.raft_groups().all(|no| !self.is_outvoted(node, no));
+        let group = self.raft_groups().find(|group| self.is_out_of_use(*group))?;
+        let is_sound = |node| self.raft_groups().all(|group| !self.is_outvoted(node, group));
         let has_substitute = self.other_nodes().any(|n| self.is_available(n) && is_sound(n));
-        (no == META || has_substitute).then(|| {
+        (group == META || has_substitute).then(|| {
             format!(
-                "this node's replica of {no} has diverged: follow BatonReplicaDiverged in the \
+                "this node's replica of {group} has diverged: follow BatonReplicaDiverged in the \
                  runbook"
             )
         })
@@ -126,10 +128,10 @@ impl Inner {
         if starts && self.meta.image().feature_level == FeatureLevel::OLDEST {
             return Some("the cluster has not enabled its features yet".into());
         }
-        self.shard_groups().find_map(|no| {
-            let shard = no.shard();
-            let has_leader = self.has_quorum(no) || self.peers_know_quorum(no);
-            if has_leader && self.hosts(no) && !self.has_caught_up(no) {
+        self.shard_groups().find_map(|group| {
+            let shard = group.shard();
+            let has_leader = self.has_quorum(group) || self.peers_know_quorum(group);
+            if has_leader && self.hosts(group) && !self.has_caught_up(group) {
                 Some(format!("this node has not received all data of shard {shard} yet"))
             } else if !has_leader && starts {
                 Some(format!("shard {shard} has no leader yet: wait for its election"))
@@ -139,26 +141,28 @@ impl Inner {
         })
     }
 
-    fn peers_know_quorum(&self, no: RaftGroup) -> bool {
+    fn peers_know_quorum(&self, group: RaftGroup) -> bool {
         let (now, peers) = (self.now(), lock(&self.peers));
         let mut reports = peers.values().filter(|peer| peer.is_alive(now));
-        reports.any(|peer| peer.status.hosted_shards.get(&no).is_some_and(|report| report.quorum))
+        reports
+            .any(|peer| peer.status.hosted_shards.get(&group).is_some_and(|report| report.quorum))
     }
 
     /// Whether this node has had everything that the leader of a shard had, at some time since the
     /// start.
-    fn has_caught_up(&self, no: RaftGroup) -> bool {
-        let Some(group) = self.group(no) else { return false };
+    fn has_caught_up(&self, raft_group: RaftGroup) -> bool {
+        let Some(group) = self.group(raft_group) else { return false };
         if group.caught_up_for().is_some() {
             return true;
         }
         let status = group.status();
         let is_level_with = |peer: &PeerStatus| {
             // Earlier versions do not report how far they are.
-            status.last_applied >= peer.status.hosted_shards.get(&no).map_or(0, |r| r.applied)
+            status.last_applied
+                >= peer.status.hosted_shards.get(&raft_group).map_or(0, |r| r.applied)
         };
-        let has_all = self.quorum_answers(no)
-            && self.leader(no).is_some_and(|leader| {
+        let has_all = self.quorum_answers(raft_group)
+            && self.leader(raft_group).is_some_and(|leader| {
                 let peers = lock(&self.peers);
                 if leader == self.config.node {
                     // A node can be elected before it has applied its log.
@@ -195,15 +199,15 @@ impl Inner {
         if self.was_removed() {
             return Some(REMOVED.into());
         }
-        let mut missing = self.raft_groups().filter(|no| !self.has_quorum(*no));
+        let mut missing = self.raft_groups().filter(|raft_group| !self.has_quorum(*raft_group));
         let first = missing.next()?;
         let more = missing.count();
         let groups = match (first, more) {
             (META, more) if more == usize::from(self.config.shards) => "any shard".into(),
             (META, 0) => "the meta group".into(),
             (META, more) => format!("the meta group and {more} shards"),
-            (no, 0) => format!("shard {}", no.shard()),
-            (no, more) => format!("shard {} and {more} others", no.shard()),
+            (raft_group, 0) => format!("shard {}", raft_group.shard()),
+            (raft_group, more) => format!("shard {} and {more} others", raft_group.shard()),
         };
         let silent: Vec<String> =
             self.other_nodes().filter(|n| !self.answers(*n)).map(|n| n.to_string()).collect();
@@ -222,19 +226,19 @@ impl Inner {
     pub fn note_outages(&self) {
         let now = self.config.clock.now().wall_us / 1_000;
         let states: Vec<(RaftGroup, bool)> =
-            self.raft_groups().map(|no| (no, self.has_quorum(no))).collect();
+            self.raft_groups().map(|group| (group, self.has_quorum(group))).collect();
         let mut outages = lock(&self.outages);
-        for (no, has_quorum) in states {
-            outages.note(no, has_quorum, now.saturating_sub(self.quorum_timeout_ms()), now);
+        for (group, has_quorum) in states {
+            outages.note(group, has_quorum, now.saturating_sub(self.quorum_timeout_ms()), now);
         }
     }
 
     /// The outages of a Raft group, oldest first.
-    pub fn outages(&self, no: RaftGroup) -> Vec<Outage> {
+    pub fn outages(&self, group: RaftGroup) -> Vec<Outage> {
         let now = self.config.clock.now().wall_us / 1_000;
         let outages = lock(&self.outages);
         let long = |o: &&Outage| o.until_ms.unwrap_or(now).saturating_sub(o.from_ms) >= SHORTEST_MS;
-        outages.0.get(&no).into_iter().flatten().filter(long).copied().collect()
+        outages.0.get(&group).into_iter().flatten().filter(long).copied().collect()
     }
 }
 
@@ -281,7 +285,7 @@ impl DiskReports {
         if peers == self.peers && !self.checks.is_multiple_of(CHECKS_PER_REPORT) {
             return;
         }
-        for group in inner.raft_groups().filter_map(|no| inner.group(no)) {
+        for group in inner.raft_groups().filter_map(|raft_group| inner.group(raft_group)) {
             group.report_peer_disks(peers.clone());
         }
         self.peers = peers;
@@ -302,7 +306,7 @@ pub async fn run_housekeeping(inner: Arc<Inner>) {
         disks.update(&inner);
         inner.note_outages();
         inner.served_routes.expire(inner.now());
-        inner.shard_groups().for_each(|no| _ = inner.has_caught_up(no));
+        inner.shard_groups().for_each(|group| _ = inner.has_caught_up(group));
         match (inner.missing_quorum(), &mut loss) {
             (None, _) => {
                 if let Some(Loss { since, reported: true }) = loss.take() {

@@ -229,8 +229,8 @@ impl Inner {
     }
 
     /// The part of the status that a node with the data of Raft group `no` knows.
-    fn raft_status(&self, no: RaftGroup) -> ShardStatus {
-        let s = self.report(no);
+    fn raft_status(&self, group: RaftGroup) -> ShardStatus {
+        let s = self.report(group);
         ShardStatus {
             shard: 0,
             quorum: s.quorum,

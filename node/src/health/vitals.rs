@@ -30,7 +30,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Inner {
     pub fn measure_work(&self) {
-        let samples = self.raft_groups().filter_map(|no| Some((no, self.sample(no)?))).collect();
+        let samples =
+            self.raft_groups().filter_map(|group| Some((group, self.sample(group)?))).collect();
         let (is_disk_full, now) = (self.is_disk_full(), self.now());
         let meta_age = self.group(META).and_then(|meta| meta.quorum_age());
         let mut work = lock(&self.work);
@@ -39,8 +40,10 @@ impl Inner {
         work.record_disk(is_disk_full, now);
     }
 
-    fn sample(&self, no: RaftGroup) -> Option<Sample> {
-        let group = self.group(no).filter(|_| self.hosts(no) && self.quorum_answers(no))?;
+    fn sample(&self, raft_group: RaftGroup) -> Option<Sample> {
+        let group = self
+            .group(raft_group)
+            .filter(|_| self.hosts(raft_group) && self.quorum_answers(raft_group))?;
         if group.no_quorum_has_space() {
             return None;
         }
@@ -51,7 +54,8 @@ impl Inner {
             return Some(Sample::Leader { committed, last, time_to_deliver_ms });
         }
         // Nodes do not report their position in the meta group.
-        let leader = lock(&self.peers).get(&status.leader?)?.status.hosted_shards.get(&no).cloned();
+        let leader =
+            lock(&self.peers).get(&status.leader?)?.status.hosted_shards.get(&raft_group).cloned();
         let applied_by_leader = leader.map_or(0, |report| report.applied);
         Some(Sample::Follower { applied: status.last_applied, applied_by_leader })
     }
@@ -93,21 +97,29 @@ impl Inner {
             is_draining: self.draining.load(Ordering::Acquire),
             is_stalled: self.is_stalled(),
             is_disk_full: { lock(&self.work).has_disk_stayed_full(now) },
-            outvoted: self.raft_groups().filter(|no| self.is_out_of_use(*no)).collect(),
+            outvoted: self.raft_groups().filter(|group| self.is_out_of_use(*group)).collect(),
             vitals: self.own_vitals(),
         };
         nodes.insert(self.config.node, own);
-        View { nodes, groups: self.raft_groups().map(|no| (no, self.group_facts(no))).collect() }
+        View {
+            nodes,
+            groups: self.raft_groups().map(|group| (group, self.group_facts(group))).collect(),
+        }
     }
 
-    fn group_facts(&self, no: RaftGroup) -> GroupFacts {
+    fn group_facts(&self, raft_group: RaftGroup) -> GroupFacts {
         let this = self.config.node;
         // An outvoted node has no report of its own, but must know what it leads.
-        let (leader, voters, ready) = match self.group(no).filter(|g| g.status().is_leader) {
+        let (leader, voters, ready) = match self.group(raft_group).filter(|g| g.status().is_leader)
+        {
             Some(group) => (Some(this), group.voters(), group.ready_voters()),
             None => {
-                let report = self.report(no);
-                (self.leader(no).filter(|leader| *leader != this), report.voters, report.ready)
+                let report = self.report(raft_group);
+                (
+                    self.leader(raft_group).filter(|leader| *leader != this),
+                    report.voters,
+                    report.ready,
+                )
             }
         };
         GroupFacts { leader, are_voters_ready: ready.as_ref() == Some(&voters), voters }
@@ -126,7 +138,7 @@ fn peer_facts(peer: Option<&PeerStatus>, now: Millis) -> NodeFacts {
         is_draining: peer.status.draining,
         is_stalled: details.stall.is_some(),
         is_disk_full: details.disk_full,
-        outvoted: outvoted.map(|(no, _)| *no).collect(),
+        outvoted: outvoted.map(|(group, _)| *group).collect(),
         vitals: details.vitals.as_deref().cloned(),
     }
 }

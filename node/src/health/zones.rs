@@ -24,9 +24,10 @@ impl Inner {
         let nodes = self.report(META).voters;
         let zone = |node: &NodeId| (*node, hostings.get(node).and_then(|h| h.zone.clone()));
         let is_failing = |node: &NodeId| !self.is_alive(*node) || !self.can_store(*node);
-        let group = |no| {
-            let report = self.report(no);
-            let working = if report.quorum { self.working_voters(no, &report) } else { [].into() };
+        let group = |raft_group| {
+            let report = self.report(raft_group);
+            let working =
+                if report.quorum { self.working_voters(raft_group, &report) } else { [].into() };
             (report.voters.len(), working)
         };
         let survey = Survey {

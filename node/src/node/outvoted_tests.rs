@@ -71,13 +71,13 @@ impl Host {
     }
 
     /// From its next entry on, the replica differs from all others.
-    fn diverge(&self, no: RaftGroup) {
-        self.node.0.checksums(no).add((0, 0, b"another entry"), FeatureLevel::NEWEST, &[]);
+    fn diverge(&self, group: RaftGroup) {
+        self.node.0.checksums(group).add((0, 0, b"another entry"), FeatureLevel::NEWEST, &[]);
     }
 
-    async fn wait_for_verdict(&self, no: RaftGroup) {
+    async fn wait_for_verdict(&self, group: RaftGroup) {
         let store = &self.config.raft.refusal_store;
-        eventually_async("the verdict is stored", async || store.was_outvoted(no.0)).await;
+        eventually_async("the verdict is stored", async || store.was_outvoted(group.0)).await;
     }
 
     async fn add_key(&self, shard: u16, key: &str) {
@@ -164,19 +164,19 @@ async fn outvoted_replicas_stay_out_of_use_and_the_cluster_continues() {
     let mut hosts = start_cluster().await;
     // Node 1 is outvoted in shard 0, and node 2 in shard 1.
     for shard in 0..SHARDS {
-        let (host, no) = (&hosts[usize::from(shard)], RaftGroup::of(shard));
-        host.diverge(no);
+        let (host, group) = (&hosts[usize::from(shard)], RaftGroup::of(shard));
+        host.diverge(group);
         hosts[2].add_key(shard, "second").await;
-        host.wait_for_verdict(no).await;
+        host.wait_for_verdict(group).await;
     }
     for (round, restarts) in [(1, false), (2, true)] {
         for shard in 0..SHARDS {
-            let (at, no) = (usize::from(shard), RaftGroup::of(shard));
+            let (at, group) = (usize::from(shard), RaftGroup::of(shard));
             if restarts {
                 hosts[at].restart().await;
                 assert_eq!(
                     hosts[at].node.0.describe_divergence(at as u64 + 1),
-                    Some(no.to_string())
+                    Some(group.to_string())
                 );
             }
             let (host, sound) = (&hosts[at], &hosts[2].node.0);
@@ -184,7 +184,8 @@ async fn outvoted_replicas_stay_out_of_use_and_the_cluster_continues() {
                 host.add_key(shard, &format!("key-{round}-{n}")).await;
             }
             host.wait_for_routes(shard, 2 + round * MANY).await;
-            let is_reported = async || sound.standing(host.config.node, no) == Standing::Outvoted;
+            let is_reported =
+                async || sound.standing(host.config.node, group) == Standing::Outvoted;
             eventually_async("the sound node knows the verdict", is_reported).await;
             let is_unready = async || host.node.ready().is_err_and(|why| why.contains("diverged"));
             eventually_async("the node is not ready", is_unready).await;

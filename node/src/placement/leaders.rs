@@ -41,10 +41,10 @@ fn transfer_from(
     let mut first_steps: BTreeMap<NodeId, (RaftGroup, NodeId)> = BTreeMap::new();
     let mut reached = VecDeque::from([node]);
     while let Some(from) = reached.pop_front() {
-        for (no, (_, voters)) in leaders.iter().filter(|(_, (leader, _))| *leader == from) {
+        for (group, (_, voters)) in leaders.iter().filter(|(_, (leader, _))| *leader == from) {
             for to in voters & available {
                 if to != node && !first_steps.contains_key(&to) {
-                    let first = first_steps.get(&from).copied().unwrap_or((*no, to));
+                    let first = first_steps.get(&from).copied().unwrap_or((*group, to));
                     first_steps.insert(to, first);
                     reached.push_back(to);
                 }

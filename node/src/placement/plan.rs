@@ -26,12 +26,12 @@ struct Load {
 impl<'a> Plan<'a> {
     /// The present placement, without the nodes that have left the cluster.
     pub fn new(shards: &'a Shards, hosts: &'a Hosts) -> Plan<'a> {
-        let voters = shards.keys().map(|no| (*no, Default::default())).collect();
+        let voters = shards.keys().map(|group| (*group, Default::default())).collect();
         let loads = hosts.keys().map(|node| (*node, Load::default())).collect();
         let mut plan = Plan { shards, hosts, voters, loads };
-        for (no, shard) in shards {
+        for (group, shard) in shards {
             for node in shard.voters.iter().filter(|node| hosts.contains_key(node)) {
-                plan.add(*no, *node);
+                plan.add(*group, *node);
             }
         }
         plan
@@ -42,37 +42,38 @@ impl<'a> Plan<'a> {
     }
 
     /// Gives a shard its number of voters, and replaces a lost one if another node is free.
-    pub fn restore_redundancy(&mut self, no: RaftGroup) {
+    pub fn restore_redundancy(&mut self, group: RaftGroup) {
         let wanted = self.hosts.len().min(VOTERS);
-        while self.voters[&no].len() > wanted
-            && let Some(node) = self.worst_voter(no)
+        while self.voters[&group].len() > wanted
+            && let Some(node) = self.worst_voter(group)
         {
-            self.remove(no, node);
+            self.remove(group, node);
         }
-        while self.voters[&no].len() < wanted
-            && let Some(node) = self.best_target(no, None)
+        while self.voters[&group].len() < wanted
+            && let Some(node) = self.best_target(group, None)
         {
-            self.add(no, node);
+            self.add(group, node);
         }
         let is_lost = |node: &&NodeId| self.hosts[node].health == Health::Lost;
-        let lost: Vec<NodeId> = self.voters[&no].iter().filter(is_lost).copied().collect();
+        let lost: Vec<NodeId> = self.voters[&group].iter().filter(is_lost).copied().collect();
         // A shard without a quorum cannot move. A plan for it would misstate the loads.
         if let [from] = lost[..]
-            && let Some(to) = self.best_target(no, Some(from)).filter(|to| self.can_take(no, *to))
+            && let Some(to) =
+                self.best_target(group, Some(from)).filter(|to| self.can_take(group, *to))
         {
-            self.shift(no, from, to);
+            self.shift(group, from, to);
         }
     }
 
     /// Moves a shard's replicas to zones that have fewer of them.
-    pub fn spread(&mut self, no: RaftGroup) {
-        while self.is_movable(no)
-            && let Some(from) = self.worst_voter(no)
-            && let Some(to) = self.best_target(no, Some(from))
-            && self.can_take(no, to)
-            && self.neighbors(no, to, Some(from)) < self.neighbors(no, from, None)
+    pub fn spread(&mut self, group: RaftGroup) {
+        while self.is_movable(group)
+            && let Some(from) = self.worst_voter(group)
+            && let Some(to) = self.best_target(group, Some(from))
+            && self.can_take(group, to)
+            && self.neighbors(group, to, Some(from)) < self.neighbors(group, from, None)
         {
-            self.shift(no, from, to);
+            self.shift(group, from, to);
         }
     }
 
@@ -93,13 +94,14 @@ impl<'a> Plan<'a> {
     /// Moves the smallest replica that makes enough room on `from`, or else its largest.
     fn shed(&mut self, from: NodeId) -> bool {
         let excess = self.excess(from, 0);
-        let moves = self.shards_on(from).filter_map(|no| {
-            let to = self.best_target(no, Some(from)).filter(|to| self.may_move(no, from, *to))?;
-            let bytes = self.shards[&no].size.state_bytes;
-            Some((bytes < excess, bytes.abs_diff(excess), no, to))
+        let moves = self.shards_on(from).filter_map(|group| {
+            let to =
+                self.best_target(group, Some(from)).filter(|to| self.may_move(group, from, *to))?;
+            let bytes = self.shards[&group].size.state_bytes;
+            Some((bytes < excess, bytes.abs_diff(excess), group, to))
         });
-        let Some((.., no, to)) = moves.min() else { return false };
-        self.shift(no, from, to);
+        let Some((.., group, to)) = moves.min() else { return false };
+        self.shift(group, from, to);
         true
     }
 
@@ -111,48 +113,49 @@ impl<'a> Plan<'a> {
         let mut uneven = pairs.filter(|(from, to)| self.count(*from) >= self.count(*to) + 2);
         let found = uneven.find_map(|(from, to)| {
             let is_steady = self.hosts[&to].health == Health::Steady;
-            let is_allowed = |no: &RaftGroup| {
-                (is_steady || self.votes_now(*no, to)) && self.may_move(*no, from, to)
+            let is_allowed = |group: &RaftGroup| {
+                (is_steady || self.votes_now(*group, to)) && self.may_move(*group, from, to)
             };
-            let copies = |no: &RaftGroup| (self.votes_now(*no, from), !self.votes_now(*no, to));
+            let copies =
+                |group: &RaftGroup| (self.votes_now(*group, from), !self.votes_now(*group, to));
             Some((self.shards_on(from).filter(is_allowed).min_by_key(copies)?, from, to))
         });
-        found.map(|(no, from, to)| self.shift(no, from, to)).is_some()
+        found.map(|(group, from, to)| self.shift(group, from, to)).is_some()
     }
 
     /// Leaves one replica where it is now, if later steps have made its move pointless.
     pub fn undo_needless_move(&mut self) -> bool {
-        let found = self.shards.iter().find_map(|(no, shard)| {
-            let planned = &self.voters[no];
+        let found = self.shards.iter().find_map(|(group, shard)| {
+            let planned = &self.voters[group];
             let left = shard.voters.difference(planned).filter(|n| self.hosts.contains_key(n));
             let mut pairs =
                 left.flat_map(|old| planned.difference(&shard.voters).map(move |new| (*new, *old)));
             let is_needless = |(new, old): &(NodeId, NodeId)| {
-                self.count(*old) < self.count(*new) && self.may_move(*no, *new, *old)
+                self.count(*old) < self.count(*new) && self.may_move(*group, *new, *old)
             };
-            Some((*no, pairs.find(is_needless)?))
+            Some((*group, pairs.find(is_needless)?))
         });
-        found.map(|(no, (new, old))| self.shift(no, new, old)).is_some()
+        found.map(|(group, (new, old))| self.shift(group, new, old)).is_some()
     }
 
     /// The voter that a shard can best do without.
-    fn worst_voter(&self, no: RaftGroup) -> Option<NodeId> {
-        self.voters[&no].iter().copied().max_by_key(|node| {
+    fn worst_voter(&self, group: RaftGroup) -> Option<NodeId> {
+        self.voters[&group].iter().copied().max_by_key(|node| {
             let is_failing = self.hosts[node].health <= Health::Failing;
             let is_over_budget = self.excess(*node, 0) > 0;
-            (is_failing, self.neighbors(no, *node, None), is_over_budget, self.count(*node))
+            (is_failing, self.neighbors(group, *node, None), is_over_budget, self.count(*node))
         })
     }
 
     /// The best node for another replica of a shard, in the order of the goals.
-    fn best_target(&self, no: RaftGroup, leaving: Option<NodeId>) -> Option<NodeId> {
-        let free = self.hosts.keys().copied().filter(|node| !self.voters[&no].contains(node));
+    fn best_target(&self, group: RaftGroup, leaving: Option<NodeId>) -> Option<NodeId> {
+        let free = self.hosts.keys().copied().filter(|node| !self.voters[&group].contains(node));
         free.min_by_key(|node| {
             (
-                !self.can_take(no, *node),
+                !self.can_take(group, *node),
                 self.hosts[node].health == Health::Lost,
-                self.neighbors(no, *node, leaving),
-                self.excess(*node, self.shards[&no].size.state_bytes),
+                self.neighbors(group, *node, leaving),
+                self.excess(*node, self.shards[&group].size.state_bytes),
                 self.hosts[node].health != Health::Steady,
                 self.count(*node),
             )
@@ -160,31 +163,31 @@ impl<'a> Plan<'a> {
     }
 
     /// Whether a replica fits on `to`, and moving it there costs neither redundancy nor spread.
-    fn may_move(&self, no: RaftGroup, from: NodeId, to: NodeId) -> bool {
-        !self.voters[&no].contains(&to)
-            && self.can_take(no, to)
-            && self.excess(to, self.shards[&no].size.state_bytes) == 0
-            && self.neighbors(no, to, Some(from)) <= self.neighbors(no, from, None)
-            && self.is_movable(no)
+    fn may_move(&self, group: RaftGroup, from: NodeId, to: NodeId) -> bool {
+        !self.voters[&group].contains(&to)
+            && self.can_take(group, to)
+            && self.excess(to, self.shards[&group].size.state_bytes) == 0
+            && self.neighbors(group, to, Some(from)) <= self.neighbors(group, from, None)
+            && self.is_movable(group)
     }
 
     /// A shard with a failing voter moves only for redundancy. A node that has just restarted does
     /// not know that voter's zone, and must arrive at the same placement as the others.
-    fn is_movable(&self, no: RaftGroup) -> bool {
-        self.voters[&no].iter().all(|node| self.hosts[node].health > Health::Failing)
+    fn is_movable(&self, group: RaftGroup) -> bool {
+        self.voters[&group].iter().all(|node| self.hosts[node].health > Health::Failing)
     }
 
     /// Whether a node works, and has the disk space for a replica.
-    fn can_take(&self, no: RaftGroup, node: NodeId) -> bool {
-        let (host, bytes) = (&self.hosts[&node], self.new_disk_bytes(no, node));
+    fn can_take(&self, group: RaftGroup, node: NodeId) -> bool {
+        let (host, bytes) = (&self.hosts[&node], self.new_disk_bytes(group, node));
         let has_space = self.loads[&node].new_disk_bytes + bytes < host.disk_bytes;
-        host.health > Health::Failing && (has_space || self.shards[&no].members.contains(&node))
+        host.health > Health::Failing && (has_space || self.shards[&group].members.contains(&node))
     }
 
     /// The number of a shard's other voters in the zone of `node`, not counting `leaving`.
-    fn neighbors(&self, no: RaftGroup, node: NodeId, leaving: Option<NodeId>) -> usize {
+    fn neighbors(&self, group: RaftGroup, node: NodeId, leaving: Option<NodeId>) -> usize {
         let Some(zone) = &self.hosts[&node].zone else { return 0 };
-        let others = self.voters[&no].iter().filter(|n| **n != node && Some(**n) != leaving);
+        let others = self.voters[&group].iter().filter(|n| **n != node && Some(**n) != leaving);
         others.filter(|other| self.hosts[other].zone.as_ref() == Some(zone)).count()
     }
 
@@ -198,38 +201,41 @@ impl<'a> Plan<'a> {
     }
 
     fn shards_on(&self, node: NodeId) -> impl Iterator<Item = RaftGroup> {
-        self.voters.iter().filter(move |(_, voters)| voters.contains(&node)).map(|(no, _)| *no)
+        self.voters
+            .iter()
+            .filter(move |(_, voters)| voters.contains(&node))
+            .map(|(group, _)| *group)
     }
 
-    fn votes_now(&self, no: RaftGroup, node: NodeId) -> bool {
-        self.shards[&no].voters.contains(&node)
+    fn votes_now(&self, group: RaftGroup, node: NodeId) -> bool {
+        self.shards[&group].voters.contains(&node)
     }
 
-    fn new_disk_bytes(&self, no: RaftGroup, node: NodeId) -> u64 {
-        let shard = &self.shards[&no];
+    fn new_disk_bytes(&self, group: RaftGroup, node: NodeId) -> u64 {
+        let shard = &self.shards[&group];
         if shard.members.contains(&node) { 0 } else { shard.size.disk_bytes }
     }
 
-    fn shift(&mut self, no: RaftGroup, from: NodeId, to: NodeId) {
-        self.remove(no, from);
-        self.add(no, to);
+    fn shift(&mut self, group: RaftGroup, from: NodeId, to: NodeId) {
+        self.remove(group, from);
+        self.add(group, to);
     }
 
-    fn add(&mut self, no: RaftGroup, node: NodeId) {
-        let disk_bytes = self.new_disk_bytes(no, node);
-        self.voters.entry(no).or_default().insert(node);
+    fn add(&mut self, group: RaftGroup, node: NodeId) {
+        let disk_bytes = self.new_disk_bytes(group, node);
+        self.voters.entry(group).or_default().insert(node);
         let load = self.loads.entry(node).or_default();
         load.replicas += 1;
-        load.state_bytes += self.shards[&no].size.state_bytes;
+        load.state_bytes += self.shards[&group].size.state_bytes;
         load.new_disk_bytes += disk_bytes;
     }
 
-    fn remove(&mut self, no: RaftGroup, node: NodeId) {
-        let disk_bytes = self.new_disk_bytes(no, node);
-        self.voters.entry(no).or_default().remove(&node);
+    fn remove(&mut self, group: RaftGroup, node: NodeId) {
+        let disk_bytes = self.new_disk_bytes(group, node);
+        self.voters.entry(group).or_default().remove(&node);
         let load = self.loads.entry(node).or_default();
         load.replicas -= 1;
-        load.state_bytes -= self.shards[&no].size.state_bytes;
+        load.state_bytes -= self.shards[&group].size.state_bytes;
         load.new_disk_bytes -= disk_bytes;
     }
 }

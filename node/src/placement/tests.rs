@@ -9,7 +9,7 @@ fn shards_at(voters: &Placement) -> Shards {
         members: voters.clone(),
         size: ShardSize::default(),
     };
-    voters.iter().map(|(no, voters)| (*no, facts(voters))).collect()
+    voters.iter().map(|(group, voters)| (*group, facts(voters))).collect()
 }
 
 /// The placement on steady nodes without zones.
@@ -36,7 +36,7 @@ fn settle(voters: &mut BTreeMap<RaftGroup, Nodes>, nodes: &Nodes) -> usize {
     }
     let votes: Vec<NodeId> = placed.values().flatten().copied().collect();
     assert!(spread(nodes, &votes) <= 1, "{placed:?}");
-    let added = placed.iter().map(|(no, v)| v.difference(&voters[no]).count()).sum();
+    let added = placed.iter().map(|(group, v)| v.difference(&voters[group]).count()).sum();
     *voters = placed;
     added
 }
@@ -50,9 +50,9 @@ fn balance(leaders: &mut Leaders, available: &Nodes, mut acts: impl FnMut() -> b
         if all.is_empty() {
             return;
         }
-        for (no, to) in all {
+        for (group, to) in all {
             if acts() {
-                let (leader, voters) = leaders.get_mut(&no).unwrap();
+                let (leader, voters) = leaders.get_mut(&group).unwrap();
                 assert!(voters.contains(&to) && *leader != to);
                 *leader = to;
             }
@@ -64,7 +64,7 @@ fn balance(leaders: &mut Leaders, available: &Nodes, mut acts: impl FnMut() -> b
 #[test]
 fn few_votes_move_when_nodes_come_and_go() {
     let mut voters: BTreeMap<RaftGroup, Nodes> =
-        (1..=8).map(|no| (RaftGroup(no), nodes([1]))).collect();
+        (1..=8).map(|group| (RaftGroup(group), nodes([1]))).collect();
     assert_eq!(settle(&mut voters, &nodes(1..=3)), 16);
     // 24 votes: 6 on each of 4 nodes, 4 or 5 on each of 5.
     assert_eq!(settle(&mut voters, &nodes(1..=4)), 6);
@@ -80,8 +80,9 @@ fn votes_and_leaderships_are_even_after_random_changes() {
     for _ in 0..60 {
         let shards = random.range(1, 30) as u16;
         let mut voters: BTreeMap<RaftGroup, Nodes> =
-            (1..=shards).map(|no| (RaftGroup(no), nodes([1]))).collect();
-        let mut leaders: Leaders = voters.iter().map(|(no, v)| (*no, (1, v.clone()))).collect();
+            (1..=shards).map(|group| (RaftGroup(group), nodes([1]))).collect();
+        let mut leaders: Leaders =
+            voters.iter().map(|(group, v)| (*group, (1, v.clone()))).collect();
         let mut all = nodes([1]);
         for id in 2..12 {
             let before: Vec<NodeId> = voters.values().flatten().copied().collect();
@@ -97,8 +98,8 @@ fn votes_and_leaderships_are_even_after_random_changes() {
                 let moved = settle(&mut voters, &all);
                 assert!(moved <= lost + 5, "{moved} votes moved instead of {lost}");
             }
-            for (no, (leader, v)) in &mut leaders {
-                v.clone_from(&voters[no]);
+            for (group, (leader, v)) in &mut leaders {
+                v.clone_from(&voters[group]);
                 *leader = v.get(leader).or(v.first()).copied().unwrap();
             }
             balance(&mut leaders, &all, || random.pct(70));
@@ -115,8 +116,8 @@ fn counts_are_evened_out_with_the_same_moves_as_in_version_0_7() {
     for _ in 0..300 {
         let all = nodes(1..=random.range(3, 9));
         let mut voters = Placement::new();
-        for no in 1..=random.range(1, 20) as u16 {
-            let chosen = voters.entry(RaftGroup(no)).or_default();
+        for group in 1..=random.range(1, 20) as u16 {
+            let chosen = voters.entry(RaftGroup(group)).or_default();
             while chosen.len() < VOTERS {
                 chosen.insert(random.range(1, all.len() as u64));
             }

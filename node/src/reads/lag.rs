@@ -81,7 +81,8 @@ impl Node {
             if topic.is_none() && !self.0.config.limits.external_offsets {
                 return all;
             }
-            let leaders: BTreeSet<_> = self.0.shard_groups().map(|no| self.0.leader(no)).collect();
+            let leaders: BTreeSet<_> =
+                self.0.shard_groups().map(|group| self.0.leader(group)).collect();
             if leaders.contains(&None) {
                 all.problems.push("a shard has no leader".into());
             }

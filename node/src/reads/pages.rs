@@ -50,7 +50,7 @@ mod tests {
     fn pages_list_each_matching_group_of_all_shards_once_and_in_order() {
         let ids =
             || (0..300).map(|n| GroupId::from(format!("{}{n}", ["a", "ab", "b", "c"][n % 4])));
-        let shard = |no| ids().skip(no).step_by(3).map(|id| (id, Arc::default())).collect();
+        let shard = |group| ids().skip(group).step_by(3).map(|id| (id, Arc::default())).collect();
         let shards: [BTreeMap<GroupId, Arc<Group>>; 3] = [0, 1, 2].map(shard);
         for prefixes in [&[""][..], &["c", "ab", "a"], &["b1"], &["x"], &[]] {
             let prefixes = Vec::from_iter(prefixes.iter().map(ToString::to_string));

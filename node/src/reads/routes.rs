@@ -48,9 +48,9 @@ fn lacks_key(query: &RoutesQuery, result: &Found) -> bool {
 
 impl Inner {
     pub async fn routes(&self, query: RoutesQuery) -> Result<Option<Routes>, RequestError> {
-        let no = self.raft_group_of(&query.group);
-        let result = match self.leader(no).filter(|leader| *leader != self.config.node) {
-            Some(leader) if !self.hosts(no) || self.is_behind(no) => {
+        let group = self.raft_group_of(&query.group);
+        let result = match self.leader(group).filter(|leader| *leader != self.config.node) {
+            Some(leader) if !self.hosts(group) || self.is_behind(group) => {
                 self.forward_routes(leader, query).await
             }
             Some(leader) => match self.hosted_routes(&query).await {

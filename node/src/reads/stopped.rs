@@ -38,11 +38,11 @@ impl StoppedNodes {
         snapshots: &D,
     ) -> Result<(), String> {
         let options = WalOptions::new(segment_bytes, storage_ident(directory, node));
-        for (no, log) in wal::read(wal_disk, &options).map_err(|e| e.to_string())? {
-            let read = StoredGroup::read(node, no, &log, snapshots.clone());
-            let no = RaftGroup(no);
-            let Some(group) = read.map_err(|e| format!("{no}: {e}"))? else { continue };
-            let known = self.groups.remove(&no);
+        for (raft_group, log) in wal::read(wal_disk, &options).map_err(|e| e.to_string())? {
+            let read = StoredGroup::read(node, raft_group, &log, snapshots.clone());
+            let raft_group = RaftGroup(raft_group);
+            let Some(group) = read.map_err(|e| format!("{raft_group}: {e}"))? else { continue };
+            let known = self.groups.remove(&raft_group);
             let has_voter = group.is_voter() || known.as_ref().is_some_and(|k| k.has_voter);
             let newest = match known {
                 Some(known) if known.group.position() >= group.position() => {
@@ -50,7 +50,7 @@ impl StoppedNodes {
                 }
                 _ => NewestCopy { node, group, has_voter },
             };
-            self.groups.insert(no, newest);
+            self.groups.insert(raft_group, newest);
         }
         Ok(())
     }
@@ -80,16 +80,16 @@ impl StoppedNodes {
 
     fn replay(
         &mut self,
-        no: RaftGroup,
+        raft_group: RaftGroup,
         machine: &mut dyn StateMachine,
         stopped: impl FnOnce() -> Option<String>,
     ) -> Result<(), String> {
-        let Some(NewestCopy { node, group, .. }) = self.groups.remove(&no) else {
-            return Err(format!("no directory contains {no}"));
+        let Some(NewestCopy { node, group, .. }) = self.groups.remove(&raft_group) else {
+            return Err(format!("no directory contains {raft_group}"));
         };
         // A backup contains no history, which may be far larger than the state.
         let replayed = group.replay(machine, |key| !is_record_key(key));
         let error = replayed.err().map(|e| e.to_string()).or_else(stopped);
-        error.map_or(Ok(()), |e| Err(format!("cannot read {no} of node {node}: {e}")))
+        error.map_or(Ok(()), |e| Err(format!("cannot read {raft_group} of node {node}: {e}")))
     }
 }

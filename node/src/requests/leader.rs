@@ -231,8 +231,8 @@ impl Inner {
     }
 
     /// Whether this node has the lease of `term` at a moment after this call.
-    async fn has_lease(&self, no: RaftGroup, term: Term) -> bool {
-        let Some(group) = self.group(no) else { return false };
+    async fn has_lease(&self, raft_group: RaftGroup, term: Term) -> bool {
+        let Some(group) = self.group(raft_group) else { return false };
         matches!(
             tokio::time::timeout(Duration::from_secs(1), group.check_lease()).await,
             Ok(Ok(t)) if t == term

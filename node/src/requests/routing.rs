@@ -44,7 +44,7 @@ impl Inner {
         long_poll: Option<LongPoll>,
     ) -> Result<Response, RequestError> {
         let load = self.client_load(shard);
-        let (no, start) = (RaftGroup::of(shard), self.now());
+        let (raft_group, start) = (RaftGroup::of(shard), self.now());
         let Some(_waiting) = load.admit(&request.command, long_poll.is_some()).await else {
             return Err(RequestError::Unavailable {
                 reason: format!(
@@ -64,7 +64,7 @@ impl Inner {
             let left = end.saturating_sub(now);
             request.budget_ms = Some(budget_end.saturating_sub(now));
             let wait = Duration::from_millis(left);
-            let leader = self.leader(no);
+            let leader = self.leader(raft_group);
             let (outcome, answered) = match leader {
                 _ if left == 0 => {
                     (Outcome::NotExecuted("the request's deadline has passed".into()), true)
@@ -91,7 +91,7 @@ impl Inner {
                 }
                 Outcome::Done(Err(e)) => return Err(RequestError::Group(e)),
                 Outcome::NotExecuted(_) if self.now() < retry_until => {
-                    group = group.or_else(|| self.group(no));
+                    group = group.or_else(|| self.group(raft_group));
                     self.pause_for_leader(shard, group.as_ref(), &request.command).await;
                     continue;
                 }
@@ -99,7 +99,7 @@ impl Inner {
             };
             return Err(RequestError::Unavailable {
                 reason,
-                leader_http: self.leader_to_retry(no, leader.filter(|_| !answered)),
+                leader_http: self.leader_to_retry(raft_group, leader.filter(|_| !answered)),
                 retry_after_ms: load.ask_to_return(&request.command),
             });
         }
@@ -263,8 +263,8 @@ impl Inner {
 
     /// The HTTP address of the leader for the caller's next attempt. None if that is the node that
     /// has just failed to answer.
-    fn leader_to_retry(&self, no: RaftGroup, silent: Option<NodeId>) -> Option<String> {
-        let leader = self.leader(no).filter(|l| Some(*l) != silent);
+    fn leader_to_retry(&self, group: RaftGroup, silent: Option<NodeId>) -> Option<String> {
+        let leader = self.leader(group).filter(|l| Some(*l) != silent);
         leader.and_then(|n| self.http(n))
     }
 }

@@ -30,32 +30,36 @@ impl Inner {
 
     /// Whether this node has the current data of Raft group `no`. An outvoted shard counts as
     /// absent, so the node asks its peers instead (`safety.md` 26).
-    pub fn hosts(&self, no: RaftGroup) -> bool {
-        if no == META {
+    pub fn hosts(&self, group: RaftGroup) -> bool {
+        if group == META {
             return true;
         }
-        if self.is_out_of_use(no) {
+        if self.is_out_of_use(group) {
             return false;
         }
         !self.data_is_on_members() || {
-            let moved_in = self.shards[usize::from(no.shard())].moved_in.load(Ordering::Acquire);
-            let term = self.raft.get().and_then(|raft| raft.term_as_voter(no.0));
+            let moved_in = self.shards[usize::from(group.shard())].moved_in.load(Ordering::Acquire);
+            let term = self.raft.get().and_then(|raft| raft.term_as_voter(group.0));
             term.is_some_and(|term| term > moved_in)
         }
     }
 
     /// What this node, or else another one, reports of Raft group `no`.
-    pub fn report(&self, no: RaftGroup) -> ShardReport {
-        if self.hosts(no) { self.own_report(no) } else { self.peer_report(no).unwrap_or_default() }
+    pub fn report(&self, group: RaftGroup) -> ShardReport {
+        if self.hosts(group) {
+            self.own_report(group)
+        } else {
+            self.peer_report(group).unwrap_or_default()
+        }
     }
 
-    fn own_report(&self, no: RaftGroup) -> ShardReport {
-        let Some(group) = self.group(no) else { return ShardReport::default() };
+    fn own_report(&self, raft_group: RaftGroup) -> ShardReport {
+        let Some(group) = self.group(raft_group) else { return ShardReport::default() };
         let status = group.status();
         ShardReport {
             term: status.term,
             leader: status.leader,
-            quorum: self.quorum_answers(no),
+            quorum: self.quorum_answers(raft_group),
             applied: status.last_applied,
             last_log: status.last_log,
             voters: group.voters(),
@@ -66,11 +70,11 @@ impl Inner {
     }
 
     /// The report of the leader with the newest term, or of another node that hosts the shard.
-    pub fn peer_report(&self, no: RaftGroup) -> Option<ShardReport> {
+    pub fn peer_report(&self, group: RaftGroup) -> Option<ShardReport> {
         let (now, peers) = (self.now(), lock(&self.peers));
         let reports = peers.iter().filter(|(_, peer)| peer.is_alive(now));
         let reports = reports.filter_map(|(node, peer)| {
-            let report = peer.status.hosted_shards.get(&no)?;
+            let report = peer.status.hosted_shards.get(&group)?;
             let leads = peer.answers && report.quorum && report.leader == Some(*node);
             Some((leads, report.term, report))
         });
@@ -79,21 +83,21 @@ impl Inner {
 
     /// How many more nodes can fail while every shard keeps a quorum. None: some shard has none.
     pub fn spare_nodes(&self) -> Option<u64> {
-        let spare = |no| {
-            let report = self.report(no);
-            let ready = self.working_voters(no, &report).len();
+        let spare = |group| {
+            let report = self.report(group);
+            let ready = self.working_voters(group, &report).len();
             report.quorum.then_some(ready.saturating_sub(report.voters.len() / 2 + 1) as u64)
         };
         self.raft_groups().map(spare).min()?
     }
 
     /// The voters with which a Raft group could go on.
-    pub fn working_voters(&self, no: RaftGroup, report: &ShardReport) -> Nodes {
+    pub fn working_voters(&self, group: RaftGroup, report: &ShardReport) -> Nodes {
         let answers = |node: &NodeId| *node == self.config.node || self.answers(*node);
         let is_working = |node: &NodeId| {
             report.ready.as_ref().map_or_else(|| answers(node), |ready| ready.contains(node))
                 && self.can_store(*node)
-                && self.standing(*node, no) == Standing::Sound
+                && self.standing(*node, group) == Standing::Sound
         };
         report.voters.iter().copied().filter(is_working).collect()
     }
@@ -108,8 +112,8 @@ impl Inner {
 
     /// What this node reports to its peers, by Raft group.
     pub fn hosted_shards(&self) -> BTreeMap<RaftGroup, ShardReport> {
-        let hosted = self.shard_groups().filter(|no| self.hosts(*no));
-        hosted.map(|no| (no, self.own_report(no))).collect()
+        let hosted = self.shard_groups().filter(|group| self.hosts(*group));
+        hosted.map(|group| (group, self.own_report(group))).collect()
     }
 
     /// The shards (from 0) that a peer hosts.
@@ -117,14 +121,14 @@ impl Inner {
         let (now, peers) = (self.now(), lock(&self.peers));
         let peer = peers.get(&node).filter(|peer| peer.is_alive(now));
         peer.map_or_else(BTreeSet::new, |p| {
-            p.status.hosted_shards.keys().map(|no| no.shard()).collect()
+            p.status.hosted_shards.keys().map(|group| group.shard()).collect()
         })
     }
 
     /// Notes which shards have moved to or away from this node, from the report of their leaders.
     pub fn follow_moves(&self, from: NodeId, peer: &PeerStatus) {
-        for (no, report) in &peer.status.hosted_shards {
-            if let Some(shard) = self.shards.get(usize::from(no.shard()))
+        for (group, report) in &peer.status.hosted_shards {
+            if let Some(shard) = self.shards.get(usize::from(group.shard()))
                 && report.quorum
                 && report.leader == Some(from)
             {
@@ -140,19 +144,19 @@ impl Inner {
     }
 
     /// The leader of Raft group `no`, as far as this node knows.
-    pub fn leader(&self, no: RaftGroup) -> Option<NodeId> {
+    pub fn leader(&self, group: RaftGroup) -> Option<NodeId> {
         // With a stalled disk this node cannot store a vote, so it does not learn of new leaders.
         if self.is_stalled()
-            && let Some(report) = self.peer_report(no)
+            && let Some(report) = self.peer_report(group)
         {
             return report.leader;
         }
-        if self.hosts(no) { self.raft.get()?.leader(no.0) } else { self.report(no).leader }
+        if self.hosts(group) { self.raft.get()?.leader(group.0) } else { self.report(group).leader }
     }
 
     /// The HTTP address of that leader.
-    pub fn leader_http(&self, no: RaftGroup) -> Option<String> {
-        self.leader(no).and_then(|n| self.http(n))
+    pub fn leader_http(&self, group: RaftGroup) -> Option<String> {
+        self.leader(group).and_then(|n| self.http(n))
     }
 
     /// One election timeout and one lease. A failover takes less, so it does not change the
@@ -163,14 +167,14 @@ impl Inner {
 
     /// Whether a quorum of the voters answers the leader of Raft group `no`, as far as this node
     /// knows.
-    pub fn has_quorum(&self, no: RaftGroup) -> bool {
-        if self.hosts(no) { self.quorum_answers(no) } else { self.report(no).quorum }
+    pub fn has_quorum(&self, group: RaftGroup) -> bool {
+        if self.hosts(group) { self.quorum_answers(group) } else { self.report(group).quorum }
     }
 
     /// Whether a quorum of the voters has answered the leader of a Raft group of this node recently.
-    pub fn quorum_answers(&self, no: RaftGroup) -> bool {
+    pub fn quorum_answers(&self, group: RaftGroup) -> bool {
         let limit = Duration::from_millis(self.quorum_timeout_ms());
-        self.group(no).and_then(|g| g.quorum_age()).is_some_and(|age| age <= limit)
+        self.group(group).and_then(|g| g.quorum_age()).is_some_and(|age| age <= limit)
     }
 
     /// Whether a peer has answered the last status. Sooner than `is_alive`, but not reliable.
@@ -204,8 +208,8 @@ impl Inner {
     }
 
     /// Whether this node's replica of a Raft group stays behind its leader's.
-    pub fn is_behind(&self, no: RaftGroup) -> bool {
-        lock(&self.work).behind.contains(&no)
+    pub fn is_behind(&self, group: RaftGroup) -> bool {
+        lock(&self.work).behind.contains(&group)
     }
 
     pub fn is_disk_full(&self) -> bool {

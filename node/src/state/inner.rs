@@ -208,13 +208,13 @@ impl Inner {
         RaftGroup::of(shard_of(group, self.config.shards))
     }
 
-    pub fn group(&self, no: RaftGroup) -> Option<GroupHandle> {
-        self.raft.get()?.group(no.0)
+    pub fn group(&self, group: RaftGroup) -> Option<GroupHandle> {
+        self.raft.get()?.group(group.0)
     }
 
     /// Whether this node leads Raft group `no`.
-    pub fn leads(&self, no: RaftGroup) -> bool {
-        self.group(no).is_some_and(|g| g.status().is_leader)
+    pub fn leads(&self, group: RaftGroup) -> bool {
+        self.group(group).is_some_and(|g| g.status().is_leader)
     }
 
     pub fn http(&self, node: NodeId) -> Option<String> {
@@ -230,29 +230,29 @@ impl Inner {
     }
 
     /// Never waits for a shard's lock.
-    pub fn checksums(&self, no: RaftGroup) -> MutexGuard<'_, Checksums> {
-        let shard = self.shards.get(usize::from(no.shard()));
+    pub fn checksums(&self, group: RaftGroup) -> MutexGuard<'_, Checksums> {
+        let shard = self.shards.get(usize::from(group.shard()));
         lock(shard.map_or(&self.meta.checksums, |shard| &shard.checksums))
     }
 
     /// What a node has last concluded about its replica of Raft group `no`, even if it is dead now.
-    pub fn standing(&self, node: NodeId, no: RaftGroup) -> Standing {
+    pub fn standing(&self, node: NodeId, group: RaftGroup) -> Standing {
         if node == self.config.node {
-            return self.checksums(no).standing();
+            return self.checksums(group).standing();
         }
         let peers = lock(&self.peers);
-        let report = peers.get(&node).and_then(|peer| peer.status.details.checksums.get(&no));
+        let report = peers.get(&node).and_then(|peer| peer.status.details.checksums.get(&group));
         report.map_or(Standing::Sound, |report| report.standing)
     }
 
     /// Whether this node's replica of Raft group `no` is outvoted, so that nothing may read it.
-    pub fn is_out_of_use(&self, no: RaftGroup) -> bool {
-        self.checksums(no).standing() == Standing::Outvoted
+    pub fn is_out_of_use(&self, group: RaftGroup) -> bool {
+        self.checksums(group).standing() == Standing::Outvoted
     }
 
     /// Whether a node must not lead Raft group `no`. Every shard depends on the metadata.
-    pub fn is_outvoted(&self, node: NodeId, no: RaftGroup) -> bool {
-        [META, no].into_iter().any(|no| self.standing(node, no) == Standing::Outvoted)
+    pub fn is_outvoted(&self, node: NodeId, group: RaftGroup) -> bool {
+        [META, group].into_iter().any(|group| self.standing(node, group) == Standing::Outvoted)
     }
 
     /// Why this node makes no progress.
@@ -323,10 +323,10 @@ impl Node {
     /// the group, or its replica is outvoted. The shard is locked meanwhile, so `read` must be
     /// quick.
     pub fn read_group<T>(&self, group: &GroupId, read: impl FnOnce(&Group) -> T) -> Option<T> {
-        let no = self.0.raft_group_of(group);
-        if self.0.is_out_of_use(no) {
+        let raft_group = self.0.raft_group_of(group);
+        if self.0.is_out_of_use(raft_group) {
             return None;
         }
-        self.0.shards[usize::from(no.shard())].shard().group(group).map(read)
+        self.0.shards[usize::from(raft_group.shard())].shard().group(group).map(read)
     }
 }

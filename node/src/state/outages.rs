@@ -24,8 +24,8 @@ pub struct Outages(pub BTreeMap<RaftGroup, VecDeque<Outage>>);
 
 impl Outages {
     /// Notes whether a quorum answers for a Raft group. If it has just stopped, that was at `since`.
-    pub fn note(&mut self, no: RaftGroup, has_quorum: bool, since: u64, now: u64) {
-        let outages = self.0.entry(no).or_default();
+    pub fn note(&mut self, group: RaftGroup, has_quorum: bool, since: u64, now: u64) {
+        let outages = self.0.entry(group).or_default();
         let current = outages.back_mut().filter(|o| o.until_ms.is_none());
         match (has_quorum, current) {
             (true, Some(current)) if now.saturating_sub(current.from_ms) < SHORTEST_MS => {

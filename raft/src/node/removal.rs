@@ -19,8 +19,8 @@ use crate::snapshot::SnapshotFile;
 impl RaftNode {
     /// Whether the leader confirms that its log fits this node's committed entries. If it does not
     /// fit, this node may have their only copy, and exits (`safety.md` 26).
-    pub async fn agrees_with(&self, no: GroupNo, leader: NodeId) -> bool {
-        let Some(replica) = self.replica(no) else { return false };
+    pub async fn agrees_with(&self, group: GroupNo, leader: NodeId) -> bool {
+        let Some(replica) = self.replica(group) else { return false };
         replica.compare_with(leader).await == Some(Ok(()))
     }
 
@@ -31,7 +31,7 @@ impl RaftNode {
     /// a leader that adds this node again cannot count on the data.
     pub async fn remove_data(
         &self,
-        no: GroupNo,
+        group_no: GroupNo,
         has_left: impl Future<Output = Option<u64>> + Send + 'static,
         machine: impl FnOnce() -> Box<dyn StateMachine> + Send + 'static,
     ) -> Result<bool, RaftStartError> {
@@ -44,29 +44,29 @@ impl RaftNode {
         let removal = tokio::spawn(async move {
             let s = &node.shared;
             let adding = s.adding.lock().await;
-            let Some(group) = lock(&s.groups).remove(&no) else { return Ok(false) };
+            let Some(group) = lock(&s.groups).remove(&group_no) else { return Ok(false) };
             let term = has_left.await;
             if s.closing.load(Ordering::SeqCst)
                 || term.is_none_or(|term| term < group.term_and_leadership().0)
             {
-                lock(&s.groups).insert(no, group);
+                lock(&s.groups).insert(group_no, group);
                 return Ok(false);
             }
             if let Err(e) = group.raft().shutdown().await {
-                tracing::warn!(group = no, error = %e, "group did not stop cleanly");
+                tracing::warn!(group = group_no, error = %e, "group did not stop cleanly");
             }
-            let adapter = lock(&s.adapters).remove(&no);
+            let adapter = lock(&s.adapters).remove(&group_no);
             // First, so that the announcement covers everything in the checkpoint.
             if let Some(adapter) = adapter {
-                s.checkpoints.put_back(no, adapter.close().await?);
+                s.checkpoints.put_back(group_no, adapter.close().await?);
             }
             let log = group.store().announce_removal().await?;
-            lock(&s.logs).insert(no, log);
-            crate::failpoint!("removal announced", no);
+            lock(&s.logs).insert(group_no, log);
+            crate::failpoint!("removal announced", group_no);
             // As at a start of the process: the promise to the leader is forgotten.
             tokio::time::sleep(Duration::from_millis(s.config.guard_ms)).await;
             drop(adding);
-            node.add_group(no, machine()).await.map(|()| true)
+            node.add_group(group_no, machine()).await.map(|()| true)
         });
         removal.await.map_err(io::Error::other)?
     }
@@ -74,7 +74,7 @@ impl RaftNode {
     /// Completes a removal that the stored log of a group announces. Returns what is left.
     pub(super) async fn finish_removal(
         &self,
-        no: GroupNo,
+        group: GroupNo,
         mut log: GroupLog,
         snapshot: &Arc<dyn SnapshotFile>,
         mut checkpoint: GroupCheckpoint,
@@ -90,8 +90,8 @@ impl RaftNode {
             Ok::<_, io::Error>(checkpoint)
         });
         let checkpoint = removed.await??;
-        crate::failpoint!("state removed, log not yet", no);
+        crate::failpoint!("state removed, log not yet", group);
         let vote = log.meta.remove(&SLOT_VOTE);
-        Ok((removal.finish(no, vote, &self.shared.writer).await?, checkpoint))
+        Ok((removal.finish(group, vote, &self.shared.writer).await?, checkpoint))
     }
 }

@@ -23,7 +23,7 @@ impl Cluster {
         };
         let hosts = all.iter().map(&mut host).collect();
         let numbers = (1..=random.range(1, 16) as u16).map(RaftGroup);
-        let mut shards = shards_at(&numbers.map(|no| (no, all.clone())).collect());
+        let mut shards = shards_at(&numbers.map(|group| (group, all.clone())).collect());
         for shard in shards.values_mut().filter(|_| is_sized) {
             let most = if random.pct(30) { 600 } else { 100 };
             shard.size.state_bytes = random.below(most);
@@ -63,15 +63,15 @@ impl Cluster {
                 return;
             }
             let acts: Vec<bool> = (0..=placed.len()).map(|_| self.random.pct(60)).collect();
-            self.shards = self.moved(&placed, |no| acts[usize::from(no.0)]);
+            self.shards = self.moved(&placed, |group| acts[usize::from(group.0)]);
         }
         panic!("the placement does not settle");
     }
 
     fn moved(&self, placed: &Placement, moves: impl Fn(RaftGroup) -> bool) -> Shards {
         let mut shards = self.shards.clone();
-        for (no, shard) in shards.iter_mut().filter(|(no, _)| moves(**no)) {
-            (shard.voters, shard.members) = (placed[no].clone(), placed[no].clone());
+        for (group, shard) in shards.iter_mut().filter(|(group, _)| moves(**group)) {
+            (shard.voters, shard.members) = (placed[group].clone(), placed[group].clone());
         }
         shards
     }
@@ -79,13 +79,15 @@ impl Cluster {
     /// A move is needless if the placement is as good without it.
     fn check_moves(&self, placed: &Placement) {
         let cost = self.cost(placed);
-        for (no, shard) in &self.shards {
-            for old in shard.voters.difference(&placed[no]).filter(|n| self.hosts.contains_key(n)) {
-                for new in placed[no].difference(&shard.voters) {
+        for (group, shard) in &self.shards {
+            for old in
+                shard.voters.difference(&placed[group]).filter(|n| self.hosts.contains_key(n))
+            {
+                for new in placed[group].difference(&shard.voters) {
                     let mut without = placed.clone();
-                    without.insert(*no, &placed[no] ^ &nodes([*old, *new]));
+                    without.insert(*group, &placed[group] ^ &nodes([*old, *new]));
                     let overflows = self.bytes(&without, *old) > BUDGET;
-                    assert!(overflows || self.cost(&without) > cost, "{no}: {old} to {new}");
+                    assert!(overflows || self.cost(&without) > cost, "{group}: {old} to {new}");
                 }
             }
         }
@@ -103,24 +105,24 @@ impl Cluster {
     fn check_settled(&self) {
         let placed = place(&self.shards, &self.hosts);
         let best_spread = self.zones(self.working()).min(VOTERS);
-        for (no, voters) in &placed {
+        for (group, voters) in &placed {
             assert!(voters.len() == VOTERS && voters.iter().all(|n| self.hosts.contains_key(n)));
             match self.lost(voters) {
-                0 => assert_eq!(self.zones(voters.iter().copied()), best_spread, "{no}"),
-                1 => assert!(self.working().count() < VOTERS, "{no} is not repaired"),
+                0 => assert_eq!(self.zones(voters.iter().copied()), best_spread, "{group}"),
+                1 => assert!(self.working().count() < VOTERS, "{group} is not repaired"),
                 _ => {}
             }
         }
         // Within a zone, nothing but room can keep a shard from moving.
-        for (no, voters) in placed.iter().filter(|(_, voters)| self.lost(voters) == 0) {
-            let bytes = self.shards[no].size.state_bytes;
+        for (group, voters) in placed.iter().filter(|(_, voters)| self.lost(voters) == 0) {
+            let bytes = self.shards[group].size.state_bytes;
             for (from, to) in voters.iter().flat_map(|a| self.working().map(move |b| (*a, b))) {
                 let fits = self.bytes(&placed, to) + bytes <= BUDGET;
                 if !fits || voters.contains(&to) || self.zones([from, to].into_iter()) > 1 {
                     continue;
                 }
                 let used = self.bytes(&placed, from);
-                assert!(used <= BUDGET || used - bytes > BUDGET, "{from} could shed {no}");
+                assert!(used <= BUDGET || used - bytes > BUDGET, "{from} could shed {group}");
                 let is_even = count(&placed, from) <= count(&placed, to) + 1;
                 assert!(is_even || self.hosts[&to].health != Health::Steady, "{from} and {to}");
             }
@@ -141,7 +143,7 @@ impl Cluster {
     }
 
     fn bytes(&self, placed: &Placement, node: NodeId) -> u64 {
-        let hosted = self.shards.iter().filter(|(no, _)| placed[no].contains(&node));
+        let hosted = self.shards.iter().filter(|(group, _)| placed[group].contains(&node));
         hosted.map(|(_, shard)| shard.size.state_bytes).sum()
     }
 }
@@ -171,7 +173,7 @@ fn a_reboot_moves_no_other_replica() {
     for (size, shard_count) in [6, 9, 12].into_iter().flat_map(|n| [(n, 8), (n, 64)]) {
         let host =
             |node: NodeId| (node, Host { zone: Some((node % 3).to_string()), ..Host::default() });
-        let all = (1..=shard_count).map(|no| (RaftGroup(no), nodes(1..=size))).collect();
+        let all = (1..=shard_count).map(|group| (RaftGroup(group), nodes(1..=size))).collect();
         let mut hosts: Hosts = (1..=size).map(host).collect();
         let mut placed = place(&shards_at(&all), &hosts);
         for node in 1..=size {
@@ -179,7 +181,7 @@ fn a_reboot_moves_no_other_replica() {
             for health in [Health::Lost, Health::Unsteady, Health::Steady] {
                 hosts.entry(node).or_default().health = health;
                 let next = place(&shards_at(&placed), &hosts);
-                let moves: usize = next.iter().map(|(no, v)| (v - &placed[no]).len()).sum();
+                let moves: usize = next.iter().map(|(group, v)| (v - &placed[group]).len()).sum();
                 let expected = if health == Health::Lost { share } else { count(&next, node) };
                 assert_eq!(moves, expected, "node {node} of {size} is {health:?}");
                 placed = next;

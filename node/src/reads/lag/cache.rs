@@ -85,7 +85,7 @@ pub async fn refresh_regularly(inner: Arc<Inner>) {
 impl Inner {
     /// The shards (from 0) that this node leads with a quorum.
     fn led_shards(&self) -> Vec<u16> {
-        let led = self.shard_groups().filter(|no| self.leads(*no) && self.has_quorum(*no));
+        let led = self.shard_groups().filter(|group| self.leads(*group) && self.has_quorum(*group));
         led.map(RaftGroup::shard).collect()
     }
 
