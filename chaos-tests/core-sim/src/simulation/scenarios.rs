@@ -316,9 +316,12 @@ impl Simulation {
         };
         let incarnation = m.incarnation;
         let owned_without = |c: &Call| {
-            c.group == *group
-                && matches!(&c.command, Command::Heartbeat(h) if h.member == *member && h.incarnation == incarnation && h.epoch > 0
-                && h.owned.as_ref().is_some_and(|o| partitions.iter().any(|p| !o.contains(p))))
+            let Command::Heartbeat(h) = &c.command else { return false };
+            let is_same_process =
+                c.group == *group && h.member == *member && h.incarnation == incarnation;
+            let lacks_partition =
+                h.owned.as_ref().is_some_and(|owned| partitions.iter().any(|p| !owned.contains(p)));
+            is_same_process && h.epoch > 0 && lacks_partition
         };
         let from = self.calls.len().saturating_sub(2_000);
         if let Some(old) = self.calls[from..].iter().position(owned_without) {
