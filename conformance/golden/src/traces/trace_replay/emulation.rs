@@ -289,12 +289,10 @@ impl TraceReplay {
     }
     /// Sets the assignment interval, also to values that a user cannot set.
     pub(super) fn set_assignment_interval(&mut self, interval_ms: u64) {
-        self.harness
-            .metadata
-            .group_configs
-            .entry("g".into())
-            .or_default()
-            .insert(Setting::AssignmentInterval, interval_ms);
+        let configs = &mut self.harness.metadata.group_configs;
+        let mut settings = configs.get(&"g".into()).cloned().unwrap_or_default();
+        settings.insert(Setting::AssignmentInterval, interval_ms);
+        configs.insert("g".into(), settings);
         self.harness.metadata.revision += 1;
         let image = Arc::new(self.harness.metadata.clone());
         // The topics are the same. The shard ignores results from older metadata than the group's.
