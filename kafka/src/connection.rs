@@ -138,6 +138,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Any>(
     let end = tokio::select! { biased;
         end = requests.run() => end,
         end = respond(&session, queue, writer) => end,
+        () = gateway.close_connections.notified() => Ok(()),
     };
     if requests.client.has_ended {
         gateway.groups.connection_ended(&session.heartbeats, broker);

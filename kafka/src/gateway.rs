@@ -95,6 +95,8 @@ pub struct Gateway {
     upstream: RwLock<Arc<Upstream>>,
     /// Notified when a client has created or deleted topics.
     pub topics_changed: Notify,
+    /// Closes the connections that this node serves itself, but not those that it relays.
+    pub(crate) close_connections: Notify,
     connections: Arc<Pool>,
     pub relay: Relay,
     pub(crate) coordinator_resets: CoordinatorResets,
@@ -111,6 +113,7 @@ impl Gateway {
             groups,
             upstream: RwLock::default(),
             topics_changed: Notify::new(),
+            close_connections: Notify::new(),
             relay: Relay::default(),
             coordinator_resets: CoordinatorResets::default(),
             turn: AtomicUsize::new(0),

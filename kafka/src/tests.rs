@@ -357,6 +357,19 @@ async fn groups_and_metadata_are_served_while_the_upstream_is_away() {
     client.request(&ConsumerGroupHeartbeatRequest::default(), 1).await.expect("answered");
 }
 
+#[tokio::test]
+async fn clients_can_return_after_the_gateway_has_closed_their_connections() {
+    let mut s = setup(None).await;
+    let heartbeat = ConsumerGroupHeartbeatRequest::default();
+    for _ in 0..2 {
+        let mut client = connect(&s, None).await.expect("listening");
+        client.request(&heartbeat, 1).await.expect("answered");
+        s.gateway.close_connections.notify_waiters();
+        assert!(matches!(timeout(PATIENCE, s.ended.recv()).await, Ok(Some(Ok(())))));
+        assert!(client.request(&heartbeat, 1).await.is_err());
+    }
+}
+
 /// A client with invalid requests harms no other client.
 #[tokio::test]
 async fn random_requests_end_only_their_own_connection() {

@@ -51,7 +51,7 @@ pub fn run() -> Result<()> {
     let mut groups = Vec::new();
     for (target, protocol) in targets.iter().flat_map(|t| BOTH.iter().map(move |p| (t, p))) {
         let case = Case::new(client, protocol, target, &admin)?;
-        let mut members = vec![case.join()?];
+        let mut members = vec![case.join_with(protocol, &case.group, &[("DEFAULTS", "yes")])?];
         wait_for_partitions(&mut members, PARTITIONS)?;
         groups.push((case, members));
     }
@@ -68,6 +68,7 @@ pub fn run() -> Result<()> {
         );
         let cluster = baton.cluster();
         ensure!(cluster["problems"] == Value::Array(Vec::new()), "Kafka is blamed: {cluster}");
+        ensure!(!baton.logs().contains("sent no heartbeat"), "a session has expired");
         network.reconnect(node, BROKER)?;
         wait_until_named(&baton, &[])?;
     }

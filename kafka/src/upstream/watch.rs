@@ -85,6 +85,11 @@ async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
         // Such a node is reported as sick. What it sees of the upstream would blame Kafka.
         let is_cut_off = cluster.nodes.iter().any(|n| n.id == cluster.node && n.lacks_upstream);
         node.set_problems(if is_cut_off { Vec::new() } else { warnings::shown() });
+        // A commit that waits for the upstream blocks the heartbeats behind it, and librdkafka's
+        // request timeout is longer than its session. Clients can return, so this repeats.
+        if is_cut_off {
+            gateway.close_connections.notify_waiters();
+        }
         // Clients back off further with every attempt at a lost node.
         let _ = timeout(INTERVAL, node.wait_for_lost_peer()).await;
     }
