@@ -68,4 +68,4 @@ __all__ = [
     "run",
     "singleton",
 ]
-__version__ = "0.7.0"
+__version__ = "0.8.0"
