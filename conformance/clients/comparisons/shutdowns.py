@@ -52,6 +52,10 @@ CASES = [
 ]
 
 
+class HostError(Exception):
+    """A host has failed, or has not exited in time."""
+
+
 def feed(kafka: str, topic: str) -> None:
     """Gives every partition a record each second, so that there is always something to commit."""
     producer = Producer({"bootstrap.servers": kafka})
@@ -95,8 +99,19 @@ def stop_groups(host: list[str], case: Case, address: str, topic: str) -> dict[s
         deadline.cancel()
     if process.returncode:
         waiting = {group: (counts[group], processed[group]) for group in gaps.keys() - stops}
-        sys.exit(f"{case} exited with {process.returncode} at {address}; not started: {waiting}")
+        raise HostError(
+            f"{case} exited with {process.returncode} at {address}; not started: {waiting}"
+        )
     return processed
+
+
+def stop_control(host: list[str], case: Case, kafka: str, topic: str) -> dict[str, dict[int, int]]:
+    """A client that hangs without Baton leaves nothing to compare, so this retries once."""
+    try:
+        return stop_groups(host, case, kafka, topic)
+    except HostError as error:
+        print(f"retrying at Kafka: {error}")
+        return stop_groups(host, case, kafka, topic)
 
 
 def count_lost(admin: AdminClient, processed: dict[str, dict[int, int]]) -> int:
@@ -118,8 +133,8 @@ def main(kafka: str, baton: str, wanted: str, hosts_json: str) -> int:
     for case in (case for case in CASES if wanted in " ".join(case)):
         with ThreadPoolExecutor() as pool:
             runs = [
-                pool.submit(stop_groups, hosts[case.client], case, at, topic)
-                for at in (kafka, baton)
+                pool.submit(stop_control, hosts[case.client], case, kafka, topic),
+                pool.submit(stop_groups, hosts[case.client], case, baton, topic),
             ]
         at_kafka, at_baton = (count_lost(admin, run.result()) for run in runs)
         is_worse = at_baton > at_kafka + TOLERANCE * total
