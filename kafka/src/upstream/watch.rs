@@ -82,12 +82,10 @@ async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
         let serving = cluster.nodes.iter().filter(|n| !n.draining && !n.lacks_upstream);
         let alive = serving.filter(|n| is_starting || n.alive && !node.is_unreachable(n.id));
         gateway.set_live_nodes(&gateway.config.addresses_of(alive.map(|n| n.id)));
-        // Such a node is reported as sick. What it sees of the upstream would blame Kafka.
-        let is_cut_off = cluster.nodes.iter().any(|n| n.id == cluster.node && n.lacks_upstream);
-        node.set_problems(if is_cut_off { Vec::new() } else { warnings::shown() });
+        node.set_problems(warnings::shown());
         // A commit that waits for the upstream blocks the heartbeats behind it, and librdkafka's
         // request timeout is longer than its session. Clients can return, so this repeats.
-        if is_cut_off {
+        if cluster.nodes.iter().any(|n| n.id == cluster.node && n.lacks_upstream) {
             gateway.close_connections.notify_waiters();
         }
         // Clients back off further with every attempt at a lost node.

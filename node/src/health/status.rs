@@ -2,6 +2,7 @@
 
 use crate::{
     health::upgrade,
+    leadership::View,
     locks::lock,
     messages::status::{
         ClusterNode, ClusterProblem, ClusterStatus, NodeDetails, NodeProfile, NodeStatus, Phase,
@@ -184,7 +185,7 @@ impl Inner {
             nodes: nodes.collect(),
             meta: ShardStatus { stopped: self.meta.stopped(), ..self.raft_status(META) },
             shards: (0..self.config.shards).map(|shard| self.shard_status(shard, &sizes)).collect(),
-            problems: self.known_problems(&peers),
+            problems: self.known_problems(&peers, &view),
         }
     }
 
@@ -219,12 +220,19 @@ impl Inner {
         waiting.map(|(id, p)| (*id, p.status.details.peer_address.clone())).collect()
     }
 
-    /// The problems that this node and the live peers have reported, each of them once.
-    fn known_problems(&self, peers: &BTreeMap<NodeId, PeerStatus>) -> Vec<ClusterProblem> {
+    /// The problems that this node and the live peers have reported, each of them once. A node that
+    /// is cut off from the upstream is reported as sick instead, because its problems blame Kafka.
+    fn known_problems(
+        &self,
+        peers: &BTreeMap<NodeId, PeerStatus>,
+        view: &View,
+    ) -> Vec<ClusterProblem> {
         let now = self.now();
-        let peers = peers.values().filter(|p| p.is_alive(now));
-        let theirs = peers.flat_map(|p| p.status.details.problems.clone());
-        let all: BTreeSet<_> = lock(&self.problems).iter().cloned().chain(theirs).collect();
+        let peers = peers.iter().filter(|(_, p)| p.is_alive(now));
+        let theirs = peers.map(|(id, p)| (*id, p.status.details.problems.clone()));
+        let reports = theirs.chain([(self.config.node, lock(&self.problems).clone())]);
+        let trusted = reports.filter(|(id, _)| !view.lacks_upstream(*id));
+        let all: BTreeSet<_> = trusted.flat_map(|(_, problems)| problems).collect();
         all.into_iter().collect()
     }
 
