@@ -92,16 +92,24 @@ async fn each_lag_is_reported_once_and_only_while_it_can_be_read() {
     assert_eq!(users.iter().filter(|g| !g.is_kafka).count(), 1, "{users:?}");
 
     w.stop(w.leader_of("g0").await).await;
-    wait_for_each_group_once(&w).await;
-
-    source.is_away.store(true, Relaxed);
-    for node in w.nodes.values() {
-        let stale = eventually_async("the failure is shown", async || {
-            let lag = node.group_lag("g0".into()).await.ok().flatten();
-            lag.filter(|lag| lag.problem.as_deref() == Some("away")).ok_or("not yet")
-        });
-        assert_eq!(stale.await.topics, [orders()]);
-    }
+    // If the leadership moves during the outage, the new leader has no earlier reading to show.
+    eventually_async("every node shows the last reading with the failure", async || {
+        source.is_away.store(false, Relaxed);
+        wait_for_each_group_once(&w).await;
+        source.is_away.store(true, Relaxed);
+        for node in w.nodes.values() {
+            let stale = eventually_async("the failure is shown", async || {
+                let lag = node.group_lag("g0".into()).await.ok().flatten();
+                lag.filter(|lag| lag.problem.as_deref() == Some("away")).ok_or("not yet")
+            });
+            let topics = stale.await.topics;
+            if topics != [orders()] {
+                return Err(format!("{topics:?}"));
+            }
+        }
+        Ok(())
+    })
+    .await;
     assert!(!series(&w).iter().any(|line| line.contains("g0")), "{:?}", series(&w));
 }
 
