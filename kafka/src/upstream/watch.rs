@@ -84,7 +84,8 @@ async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
         gateway.set_live_nodes(&gateway.config.addresses_of(alive.map(|n| n.id)));
         node.set_problems(warnings::shown());
         // A commit that waits for the upstream blocks the heartbeats behind it, and librdkafka's
-        // request timeout is longer than its session. Clients can return, so this repeats.
+        // request timeout is longer than its session. Clients may reconnect before the leaderships
+        // have moved, so every check closes the connections again.
         if cluster.nodes.iter().any(|n| n.id == cluster.node && n.lacks_upstream) {
             gateway.close_connections.notify_waiters();
         }
