@@ -46,7 +46,7 @@ pub fn run(connection: &Connection, local: bool) -> Result<Exit, Failure> {
         return Ok(exit);
     }
     let ready = checked.iter().filter(|c| c.reason.is_none()).count();
-    let nodes = count_nodes(&checked, view.as_ref()).max(ready).max(1);
+    let nodes = count_nodes(&checked, view.as_ref()).max(ready);
     let word = if exit == Exit::Success { "healthy" } else { "NOT healthy" };
     print(&format!("{word}: {ready} of {} ready", count(nodes, "node")));
     if let Some(lost) = lost {
@@ -64,9 +64,11 @@ pub fn run(connection: &Connection, local: bool) -> Result<Exit, Failure> {
 }
 
 /// An address that no node has is an error of the caller, not a further node. A voter counts even
-/// if its address is unknown, because it was dead before the responding node started.
+/// if its address is unknown, because it was dead before the responding node started. If no node
+/// describes the cluster, every address counts.
 fn count_nodes(checked: &[Checked], view: Option<&ClusterView>) -> usize {
-    let voters = view.iter().flat_map(|v| &v.nodes).filter(|n| n.voter).map(|n| n.node_id);
+    let Some(view) = view else { return checked.len() };
+    let voters = view.nodes.iter().filter(|n| n.voter).map(|n| n.node_id);
     checked.iter().filter_map(|c| c.node).chain(voters).collect::<BTreeSet<_>>().len()
 }
 
@@ -288,7 +290,16 @@ mod tests {
         let checked = |node| Checked { node, address: "a:1".into(), reason: None };
         assert_eq!(count_nodes(&[checked(Some(1)), checked(None)], Some(&view)), 2);
     }
-    use baton_api_types::NodeView;
+
+    #[test]
+    fn every_address_counts_if_no_node_describes_the_cluster() {
+        let refused = |address: &str| Checked {
+            node: None,
+            address: address.into(),
+            reason: Some("another cluster".into()),
+        };
+        assert_eq!(count_nodes(&["a:1", "b:1", "c:1"].map(refused), None), 3);
+    }
 
     fn view(asked: u64, nodes: &[(u64, &str)]) -> ClusterView {
         let node = |(id, http): &(u64, &str)| NodeView {
