@@ -89,8 +89,8 @@ pub struct HttpMember {
     pub preferences: Preferences,
     /// The subscription changed, and no response has confirmed it yet.
     subscription_unconfirmed: bool,
-    /// The first request with the current subscription.
-    subscription_sent_in: Option<u64>,
+    /// The requests that carry the current subscription. Only their responses confirm it.
+    subscription_sent_in: BTreeSet<u64>,
     /// The subscription in the join request. Retries repeat it; a newer subscription follows in a
     /// heartbeat.
     join_subscription: Option<(BTreeSet<TopicName>, Option<String>)>,
@@ -152,7 +152,7 @@ impl HttpMember {
             regex: None,
             preferences: Preferences::default(),
             subscription_unconfirmed: false,
-            subscription_sent_in: None,
+            subscription_sent_in: BTreeSet::new(),
             join_subscription: None,
             subscription_ambiguous: false,
             instance: None,
@@ -178,12 +178,12 @@ impl HttpMember {
             self.subscription_unconfirmed,
             self.subscription_sent_in,
             self.next_send,
-        ) = (subscribed, regex, true, None, 0);
+        ) = (subscribed, regex, true, BTreeSet::new(), 0);
     }
     /// Records that a heartbeat reached a leader. An older request can overwrite a newer
     /// subscription; an older join can do so only if it makes the process a member.
     pub fn note_request(&mut self, h: &Heartbeat, id: u64, copy: bool, is_member: bool) {
-        let earlier = copy || self.subscription_sent_in.is_none_or(|first| id < first);
+        let earlier = copy || self.subscription_sent_in.first().is_none_or(|first| id < *first);
         self.subscription_ambiguous |=
             earlier && h.subscribed_topics.is_some() && (h.epoch > 0 || !is_member);
     }
@@ -276,7 +276,7 @@ impl HttpMember {
                     .get_or_insert_with(|| (self.subscribed.clone(), self.regex.clone()))
                     .clone();
                 if topics == self.subscribed && regex == self.regex {
-                    self.subscription_sent_in.get_or_insert(id);
+                    self.subscription_sent_in.insert(id);
                 }
                 Command::Heartbeat(self.preferences.add_to(Heartbeat {
                     member: self.id.clone(),
@@ -317,7 +317,7 @@ impl HttpMember {
         // With a revision from before its join, the request would count as a late copy.
         let send_subscription = self.subscription_unconfirmed && self.applied == self.received;
         if send_subscription {
-            self.subscription_sent_in.get_or_insert(id);
+            self.subscription_sent_in.insert(id);
         }
         let subscribed_topics = send_subscription.then(|| self.subscribed.clone());
         let subscribed_regex = send_subscription.then(|| self.regex.clone().unwrap_or_default());
@@ -422,7 +422,7 @@ impl HttpMember {
         if let Some((topics, regex)) = self.join_subscription.take() {
             self.subscription_unconfirmed = topics != self.subscribed || regex != self.regex;
         }
-        self.subscription_unconfirmed &= self.subscription_sent_in.is_none_or(|first| id < first);
+        self.subscription_unconfirmed &= !self.subscription_sent_in.contains(&id);
         self.phase = HttpMemberPhase::Steady;
         self.predecessor_dead = false; // This concerned only processes before the join.
         self.epoch = self.epoch.max(v.member_epoch);
@@ -449,3 +449,6 @@ impl HttpMember {
         self.next_send = self.next_send.min(local_now + self.interval);
     }
 }
+
+#[cfg(test)]
+mod tests;
