@@ -33,6 +33,11 @@ SUITE_SECONDS = 3 * 3_600
 GO_ALIAS = """package baton
 func (h Hash) partition(key string, count int) int { return h.Partition(key, count) }
 """
+# A test that fails leaves its member running, which would keep the process alive.
+# Node.js's --test-force-exit would truncate the report.
+NODE_EXIT = """import { after } from 'node:test';
+after(() => setTimeout(() => process.exitCode && process.exit(), 10_000).unref());
+"""
 
 # Whether each test that has run has passed.
 Results = dict[str, bool]
@@ -119,7 +124,9 @@ def run_pytest(suite: str, tree: Path) -> Results:
 
 def run_node(tree: Path) -> Results:
     folder, report = tree / "clients/typescript", tree / "typescript.xml"
+    (tree / "exit.mjs").write_text(NODE_EXIT)
     options = ["--test", "--test-timeout=600000", "--test-concurrency=3"]
+    options += [f"--import={tree / 'exit.mjs'}"]
     for reporter, destination in (("junit", report), ("spec", "stdout")):
         options += [f"--test-reporter={reporter}", f"--test-reporter-destination={destination}"]
     execute(tree, folder, "node", *options, *sorted(folder.glob("test/*.test.js")))
