@@ -53,6 +53,14 @@ impl Replica {
     }
 }
 
+/// How a leader loses its leadership.
+#[derive(Clone, Copy)]
+pub enum LeaderChange {
+    Crash,
+    Disconnect,
+    Transfer,
+}
+
 /// A replaced leader that does not know it yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Deposed {
@@ -202,13 +210,13 @@ impl Replicas {
             self.pending.push_back((at, entry));
         }
     }
-    /// Replaces the leader: it crashes, loses its connections, or transfers its leadership.
-    pub fn change_leader(&mut self, r: &mut Rng, now: Ms, how: u64) {
+    /// Removes the leader and schedules the next election.
+    pub fn change_leader(&mut self, r: &mut Rng, now: Ms, change: LeaderChange) {
         let Some(n) = self.leader.take() else { return };
         self.ready = false;
-        match how {
-            0 => self.crash(n, now + r.range(500, 8_000)),
-            1 => {
+        match change {
+            LeaderChange::Crash => self.crash(n, now + r.range(500, 8_000)),
+            LeaderChange::Disconnect => {
                 let heal_at = now + r.range(500, 10_000);
                 self.deposed = Some(Deposed {
                     node: n,
@@ -218,7 +226,7 @@ impl Replicas {
                     late_step: r.pct(50),
                 });
             }
-            _ => self.nodes[n].shard.step_down(),
+            LeaderChange::Transfer => self.nodes[n].shard.step_down(),
         }
         self.elect_at = now + 600 + r.below(2_000);
         // The log of the next leader contains a prefix of the pending entries. The others are lost.

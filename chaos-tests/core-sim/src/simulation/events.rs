@@ -1,6 +1,7 @@
 //! What can be scheduled for a later step, and how it is delivered.
 
 use super::*;
+use crate::replicas::LeaderChange;
 
 pub(super) enum Event {
     /// With `node: None` the request goes to the leader at the time of arrival.
@@ -86,7 +87,7 @@ impl Simulation {
                         self.event_counts.hit("leader crashed after a metadata change");
                         self.log_event(|_| "leader crashes after a metadata change".into());
                         let now = self.now;
-                        self.replicas.change_leader(&mut self.rng, now, 0);
+                        self.replicas.change_leader(&mut self.rng, now, LeaderChange::Crash);
                     }
                 }
             }

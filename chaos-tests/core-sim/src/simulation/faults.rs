@@ -1,7 +1,7 @@
 //! The faults of a run, and their end.
 
 use super::*;
-use crate::replicas::Replicas;
+use crate::replicas::{LeaderChange, Replicas};
 
 impl Simulation {
     pub(super) fn faults(&mut self) {
@@ -18,19 +18,17 @@ impl Simulation {
     fn node_faults(&mut self) {
         let (now, plan) = (self.now, self.plan);
         if self.rng.ppm(plan.leader) && self.replicas.healthy() {
-            let how = self.rng.below(3);
-            self.event_counts.hit(
-                ["leader crashed", "leader disconnected", "leadership transferred"][how as usize],
-            );
+            let (change, counter, verb) = match self.rng.below(3) {
+                0 => (LeaderChange::Crash, "leader crashed", "crashes"),
+                1 => (LeaderChange::Disconnect, "leader disconnected", "is disconnected"),
+                _ => (LeaderChange::Transfer, "leadership transferred", "transfers its leadership"),
+            };
+            self.event_counts.hit(counter);
             self.log_event(|w| {
-                format!(
-                    "leader (node {}) of term {} {}",
-                    w.replicas.leader.unwrap_or_default(),
-                    w.replicas.term,
-                    ["crashes", "is disconnected", "transfers its leadership"][how as usize]
-                )
+                let leader = w.replicas.leader.unwrap_or_default();
+                format!("leader (node {leader}) of term {} {verb}", w.replicas.term)
             });
-            self.replicas.change_leader(&mut self.rng, now, how);
+            self.replicas.change_leader(&mut self.rng, now, change);
             if plan.scenarios
                 && self.rng.pct(40)
                 && let Some(i) = self.random_member(1_000_000)
