@@ -114,36 +114,36 @@ impl StateChecker {
     /// first replica at this index.
     fn check_digest(
         &mut self,
-        no: u16,
+        shard_id: u16,
         index: u64,
         shard: &Shard,
     ) -> Result<bool, InvariantViolation> {
         let digest = shard.digest();
-        match self.digests.insert((no, index), digest) {
+        match self.digests.insert((shard_id, index), digest) {
             Some(d) if d == digest => Ok(false),
             Some(_) => violation(
                 "replicas-agree",
-                format!("shard {no}: two replicas differ after entry {index}"),
+                format!("shard {shard_id}: two replicas differ after entry {index}"),
             ),
             None => Ok(true),
         }
     }
 
     /// Checks the present state of a shard on a node.
-    pub fn check_replica(&mut self, node: u64, no: u16, shard: &Shard) -> CheckResult {
+    pub fn check_replica(&mut self, node: u64, shard_id: u16, shard: &Shard) -> CheckResult {
         if self.poisoned.is_none() {
             check_no_refused_batches(node, shard)?;
         }
         let index = shard.state().sequence;
-        if self.checked_at.insert((node, no), index) == Some(index) {
+        if self.checked_at.insert((node, shard_id), index) == Some(index) {
             return Ok(());
         }
-        if !self.check_digest(no, index, shard)? {
+        if !self.check_digest(shard_id, index, shard)? {
             return Ok(());
         }
-        self.record_absent_groups(no, index, shard);
+        self.record_absent_groups(shard_id, index, shard);
         for (id, g) in &shard.state().groups {
-            let fenced = self.absent_at.get(&(no, id.clone())).copied().unwrap_or(0);
+            let fenced = self.absent_at.get(&(shard_id, id.clone())).copied().unwrap_or(0);
             if self.epochs.get(id).is_some_and(|seen| fenced > seen.0.min(index)) {
                 // The states before and after a deletion belong to different groups.
                 if self.epochs[id].0 > index {
@@ -157,18 +157,18 @@ impl StateChecker {
         Ok(())
     }
 
-    fn record_absent_groups(&mut self, no: u16, index: u64, shard: &Shard) {
+    fn record_absent_groups(&mut self, shard_id: u16, index: u64, shard: &Shard) {
         let fenced: Vec<GroupId> = self
             .known_groups
             .iter()
-            .filter(|(n, id)| *n == no && !shard.state().groups.contains_key(id))
+            .filter(|(n, id)| *n == shard_id && !shard.state().groups.contains_key(id))
             .map(|(_, id)| id.clone())
             .collect();
         for id in fenced {
-            let at = self.absent_at.entry((no, id)).or_default();
+            let at = self.absent_at.entry((shard_id, id)).or_default();
             *at = (*at).max(index);
         }
-        self.known_groups.extend(shard.state().groups.keys().map(|id| (no, id.clone())));
+        self.known_groups.extend(shard.state().groups.keys().map(|id| (shard_id, id.clone())));
     }
 
     /// Checks a replica after an entry.

@@ -144,17 +144,17 @@ fn check_nodes(cluster: &Cluster) -> CheckResult {
     let processes = &observed.processes;
     let departure = |g: &GroupId, m: &MemberId| departure(processes, g, m);
     for (id, node) in &observed.nodes {
-        for no in 0..cluster.plan.shards {
-            let Some((leader, term, stopped)) = node.shard_leadership(no) else { continue };
+        for shard_id in 0..cluster.plan.shards {
+            let Some((leader, term, stopped)) = node.shard_leadership(shard_id) else { continue };
             if leader == Some(*id) {
-                observed.checker.record_leader(*id, no, term)?;
+                observed.checker.record_leader(*id, shard_id, term)?;
             }
             if let Some(why) = stopped.filter(|_| !old_versions.contains(id)) {
-                return violation("live", format!("node {id} has stopped shard {no}: {why}"));
+                return violation("live", format!("node {id} has stopped shard {shard_id}: {why}"));
             }
-            let checked = node.inspect(no, |shard| {
-                observed.checker.state.check_replica(*id, no, shard)?;
-                observed.timers.check(no, shard, now, departure)
+            let checked = node.inspect(shard_id, |shard| {
+                observed.checker.state.check_replica(*id, shard_id, shard)?;
+                observed.timers.check(shard_id, shard, now, departure)
             });
             checked.map_or(Ok(()), |(_, result)| result)?;
         }

@@ -165,8 +165,12 @@ fn check_voters(observed: &Observed, expected: &BTreeSet<u64>) -> CheckResult {
     for (id, node) in &observed.nodes {
         for shard in node.cluster().shards {
             if !shard.voters.iter().eq(expected) {
-                let (no, voters) = (shard.shard, shard.voters);
-                return violation("live", format!("node {id}: shard {no} has voters {voters:?}"));
+                let shard_id = shard.shard;
+                let voters = shard.voters;
+                return violation(
+                    "live",
+                    format!("node {id}: shard {shard_id} has voters {voters:?}"),
+                );
             }
         }
     }
@@ -199,19 +203,24 @@ fn check_group_settled(
     if let Some((m, _)) = running.iter().find(|(_, p)| idle(p)) {
         return violation("live", format!("no commit of {m} succeeded since the faults ended"));
     }
-    let no = shard_of(&GroupId::from(group), cluster.plan.shards);
+    let shard_id = shard_of(&GroupId::from(group), cluster.plan.shards);
     let mut applied = BTreeSet::new();
-    for (id, n) in observed.nodes.iter().filter(|(id, _)| hosts(&cluster.plan, observed, **id, no))
+    for (id, n) in
+        observed.nodes.iter().filter(|(id, _)| hosts(&cluster.plan, observed, **id, shard_id))
     {
-        let checked = n.inspect(no, |shard| check_members(shard, group, &running, topics, now));
+        let checked =
+            n.inspect(shard_id, |shard| check_members(shard, group, &running, topics, now));
         let Some((index, result)) = checked else {
-            return violation("live", format!("node {id} has no shard {no}"));
+            return violation("live", format!("node {id} has no shard {shard_id}"));
         };
         applied.insert(index);
         result?;
     }
     if applied.len() != 1 {
-        return violation("live", format!("the nodes have applied {applied:?} of shard {no}"));
+        return violation(
+            "live",
+            format!("the nodes have applied {applied:?} of shard {shard_id}"),
+        );
     }
     Ok(())
 }

@@ -65,12 +65,12 @@ impl Timers {
     /// longer in it.
     pub fn check(
         &mut self,
-        no: u16,
+        shard_id: u16,
         shard: &Shard,
         now: Ms,
         departure: impl Fn(&GroupId, &MemberId) -> Departure,
     ) -> CheckResult {
-        let known = self.known.entry(no).or_default();
+        let known = self.known.entry(shard_id).or_default();
         let sequence = shard.state().sequence;
         if sequence <= known.sequence {
             return Ok(());
@@ -88,7 +88,7 @@ impl Timers {
         let before = std::mem::replace(known, Known { sequence, members });
         let (gap_from, since, in_flight) = self
             .leases
-            .get_mut(&no)
+            .get_mut(&shard_id)
             .map_or((0, 0, false), |l| (l.before, l.since, std::mem::take(&mut l.in_flight)));
         if in_flight && sequence == before.sequence + 1 {
             return Ok(());

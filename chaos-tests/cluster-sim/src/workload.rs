@@ -308,8 +308,8 @@ pub async fn reader(cluster: Arc<Cluster>) {
                 else {
                     continue;
                 };
-                let Some((t, no)) = p.split_once(':') else { continue };
-                format!("/v1/groups/{g}/offsets?topic={t}&partition={no}")
+                let Some((t, partition)) = p.split_once(':') else { continue };
+                format!("/v1/groups/{g}/offsets?topic={t}&partition={partition}")
             }
         };
         // In half of the cases one node without a retry at others.

@@ -53,16 +53,16 @@ impl Cluster {
         node.shutdown().await;
     }
 
-    pub fn group(&self, id: u64, no: u16) -> GroupHandle {
-        self.nodes[&id].0.group(no).unwrap()
+    pub fn group(&self, id: u64, group: u16) -> GroupHandle {
+        self.nodes[&id].0.group(group).unwrap()
     }
 
     /// Waits for a leader that a quorum confirms.
-    pub async fn leader(&self, no: u16) -> u64 {
-        eventually_async(&format!("group {no} has a leader"), async || {
+    pub async fn leader(&self, group: u16) -> u64 {
+        eventually_async(&format!("group {group} has a leader"), async || {
             for id in self.nodes.keys() {
-                if self.group(*id, no).status().is_leader
-                    && self.group(*id, no).barrier().await.is_ok()
+                if self.group(*id, group).status().is_leader
+                    && self.group(*id, group).barrier().await.is_ok()
                 {
                     return Some(*id);
                 }
@@ -73,11 +73,11 @@ impl Cluster {
     }
 
     /// Proposes `n` payloads and retries each until it is accepted.
-    pub async fn write(&self, no: u16, from: u64, n: u64) {
+    pub async fn write(&self, group: u16, from: u64, n: u64) {
         for i in from..from + n {
-            let payload = format!("g{no} {i}").into_bytes();
+            let payload = format!("g{group} {i}").into_bytes();
             let (index, reply) = eventually_async("the entry is accepted", async || {
-                self.group(self.leader(no).await, no).propose(payload.clone()).await
+                self.group(self.leader(group).await, group).propose(payload.clone()).await
             })
             .await;
             assert!(index > 0);
@@ -87,12 +87,12 @@ impl Cluster {
 
     /// Waits until all running nodes have applied the same entries. Returns the distinct payloads
     /// in order.
-    pub async fn agreed(&self, no: u16) -> Vec<Vec<u8>> {
+    pub async fn agreed(&self, group: u16) -> Vec<Vec<u8>> {
         let states = eventually_async("the replicas converge", async || {
             let states: Vec<_> = self
                 .nodes
                 .values()
-                .map(|(_, m)| m[no as usize].state.lock().unwrap().clone())
+                .map(|(_, m)| m[group as usize].state.lock().unwrap().clone())
                 .collect();
             let indexes: Vec<_> = states.iter().map(|s| s.index).collect();
             if indexes.iter().all(|i| *i == indexes[0] && *i > 0) {
@@ -112,6 +112,6 @@ impl Cluster {
     }
 }
 
-pub fn expected(no: u16, n: u64) -> Vec<Vec<u8>> {
-    (0..n).map(|i| format!("g{no} {i}").into_bytes()).collect()
+pub fn expected(group: u16, n: u64) -> Vec<Vec<u8>> {
+    (0..n).map(|i| format!("g{group} {i}").into_bytes()).collect()
 }

@@ -133,7 +133,7 @@ pub async fn start_with_log(
     let machines = machines
         .into_iter()
         .enumerate()
-        .map(|(no, m)| (no as u16, Box::new(m) as Box<dyn StateMachine>))
+        .map(|(group, m)| (group as u16, Box::new(m) as Box<dyn StateMachine>))
         .collect();
     let node = config.node;
     let forward: baton_raft::ForwardHandler = Arc::new(move |from, body| {

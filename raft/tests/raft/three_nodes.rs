@@ -17,9 +17,9 @@ async fn group_survives_leader_failure_and_restarts() {
         c.start(id).await;
     }
     assert!(!c.nodes[&1].0.is_initialized(0));
-    for no in 0..2 {
-        c.nodes[&1].0.initialize(no, c.addresses.clone()).await.unwrap();
-        c.nodes[&1].0.initialize(no, c.addresses.clone()).await.unwrap();
+    for group in 0..2 {
+        c.nodes[&1].0.initialize(group, c.addresses.clone()).await.unwrap();
+        c.nodes[&1].0.initialize(group, c.addresses.clone()).await.unwrap();
     }
     assert!(c.nodes[&1].0.is_initialized(0));
     c.write(0, 0, 3).await;
@@ -174,9 +174,9 @@ async fn disk_failure_stops_only_its_node() {
     for id in 1..=3 {
         c.start(id).await;
     }
-    for no in 0..2 {
-        c.nodes[&1].0.initialize(no, c.addresses.clone()).await.unwrap();
-        c.write(no, 0, 5).await;
+    for group in 0..2 {
+        c.nodes[&1].0.initialize(group, c.addresses.clone()).await.unwrap();
+        c.write(group, 0, 5).await;
     }
     let leader = c.leader(1).await;
     let group = c.group(leader, 1);
@@ -186,7 +186,7 @@ async fn disk_failure_stops_only_its_node() {
     assert!(proposed.as_ref().err().is_none_or(|e| e.outcome_unknown), "{proposed:?}");
     // The log is shared, so all groups of the node must stop.
     eventually_async("all groups stop", async || {
-        let statuses = [0, 1].map(|no| c.group(leader, no).status());
+        let statuses = [0, 1].map(|group| c.group(leader, group).status());
         if statuses.iter().all(|status| status.failed.is_some()) {
             return Ok(());
         }
