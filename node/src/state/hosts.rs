@@ -28,7 +28,7 @@ impl Inner {
         self.meta.image().feature_level >= FeatureLevel::DATA_ON_MEMBERS
     }
 
-    /// Whether this node has the current data of Raft group `no`. An outvoted shard counts as
+    /// Whether this node has the current data of a Raft group. An outvoted shard counts as
     /// absent, so the node asks its peers instead (`safety.md` 26).
     pub fn hosts(&self, group: RaftGroup) -> bool {
         if group == META {
@@ -44,7 +44,7 @@ impl Inner {
         }
     }
 
-    /// What this node, or else another one, reports of Raft group `no`.
+    /// What this node, or else another one, reports of a Raft group.
     pub fn report(&self, group: RaftGroup) -> ShardReport {
         if self.hosts(group) {
             self.own_report(group)
@@ -143,7 +143,7 @@ impl Inner {
         self.group(RaftGroup::of(shard))?.term_without(node).await
     }
 
-    /// The leader of Raft group `no`, as far as this node knows.
+    /// The leader of a Raft group, as far as this node knows.
     pub fn leader(&self, group: RaftGroup) -> Option<NodeId> {
         // With a stalled disk this node cannot store a vote, so it does not learn of new leaders.
         if self.is_stalled()
@@ -165,7 +165,7 @@ impl Inner {
         self.config.raft.election_max_ms + self.config.raft.lease_age_ms
     }
 
-    /// Whether a quorum of the voters answers the leader of Raft group `no`, as far as this node
+    /// Whether a quorum of the voters answers the leader of a Raft group, as far as this node
     /// knows.
     pub fn has_quorum(&self, group: RaftGroup) -> bool {
         if self.hosts(group) { self.quorum_answers(group) } else { self.report(group).quorum }

@@ -212,7 +212,7 @@ impl Inner {
         self.raft.get()?.group(group.0)
     }
 
-    /// Whether this node leads Raft group `no`.
+    /// Whether this node leads a Raft group.
     pub fn leads(&self, group: RaftGroup) -> bool {
         self.group(group).is_some_and(|g| g.status().is_leader)
     }
@@ -235,7 +235,7 @@ impl Inner {
         lock(shard.map_or(&self.meta.checksums, |shard| &shard.checksums))
     }
 
-    /// What a node has last concluded about its replica of Raft group `no`, even if it is dead now.
+    /// What a node has last concluded about its replica of a Raft group, even if it is dead now.
     pub fn standing(&self, node: NodeId, group: RaftGroup) -> Standing {
         if node == self.config.node {
             return self.checksums(group).standing();
@@ -245,12 +245,12 @@ impl Inner {
         report.map_or(Standing::Sound, |report| report.standing)
     }
 
-    /// Whether this node's replica of Raft group `no` is outvoted, so that nothing may read it.
+    /// Whether this node's replica of a Raft group is outvoted, so that nothing may read it.
     pub fn is_out_of_use(&self, group: RaftGroup) -> bool {
         self.checksums(group).standing() == Standing::Outvoted
     }
 
-    /// Whether a node must not lead Raft group `no`. Every shard depends on the metadata.
+    /// Whether a node must not lead a Raft group. Every shard depends on the metadata.
     pub fn is_outvoted(&self, node: NodeId, group: RaftGroup) -> bool {
         [META, group].into_iter().any(|group| self.standing(node, group) == Standing::Outvoted)
     }
