@@ -15,7 +15,7 @@ const EXPIRY_MS: Millis = 2_000;
 const NEW_CLUSTER_MS: Millis = 30_000;
 
 pub struct Balancer {
-    /// Until then the cluster is new, and its shards move without waiting.
+    /// Until then the cluster is new, and its shards move to steady nodes without waiting.
     new_until: Millis,
     /// A transfer has failed, so no shard moves before this time.
     paused_until: Millis,
@@ -35,9 +35,9 @@ impl Balancer {
         let this = inner.config.node;
         let is_new = self.is_cluster_new(inner, view);
         let was_due_since = mem::take(&mut self.due_since);
-        let wanted = view.next_balancing_move(this, |_| true)?;
-        if is_new {
-            return Some(wanted);
+        let (shard, target) = view.next_balancing_move(this, |_| true)?;
+        if is_new && view.is_node_steady(target, inner.config.steady_ms) {
+            return Some((shard, target));
         }
         for group in inner.shard_groups() {
             if self.is_due(inner, view, group) {

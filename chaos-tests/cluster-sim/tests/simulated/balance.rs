@@ -47,6 +47,31 @@ fn workers_that_keep_dying_do_not_keep_a_shard_from_moving() {
     assert_order(&log, &["w0 is killed", "node 1 leads shard", "all faults end"]);
 }
 
+/// Node 1 crashes before the new cluster's leaderships are even.
+#[test]
+fn new_cluster_returns_no_shard_to_a_restarted_node() {
+    let crash = Step::KillNode { node: 1, down: 8_000 };
+    let plan = Plan {
+        shards: 8,
+        groups: 1,
+        members: 1,
+        partitions: 2,
+        session_ms: 45_000,
+        snapshot_every: 155,
+        guard_ms: 664,
+        steps: vec![PlannedStep::new(1_000, "node killed", crash)],
+        faults_end: 35_000,
+        ..Plan::default()
+    };
+    let run = run_plan(0, plan, 0);
+    check(&run);
+    let log: Vec<String> = run.log.into_iter().collect();
+    assert_order(&log, &["node 1 starts", "node 1 is up", "all faults end"]);
+    let after_restart = log.iter().skip_while(|line| !line.contains("node 1 starts"));
+    let mut while_unsteady = after_restart.take_while(|line| !line.contains("all faults end"));
+    assert_eq!(while_unsteady.find(|line| line.contains("node 1 leads")), None);
+}
+
 fn assert_order(log: &[String], events: &[&str]) {
     let mut lines = log.iter();
     for event in events {
