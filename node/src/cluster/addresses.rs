@@ -3,24 +3,32 @@
 //! Every process announces its address in its connections (`raft/src/peer/addresses.rs`), so its
 //! peers find it at once. The leader of each Raft group then stores the address with the members, for
 //! nodes that start later and for the status of the cluster.
+//!
+//! Two nodes that have both moved cannot announce themselves to each other, and one of them may be
+//! the leader. So every node also reports the addresses that are not stored yet in its status.
 
 use crate::{
     cluster::replicas::in_time,
+    locks::lock,
     raft_group::{META, RaftGroup},
     state::inner::Inner,
 };
 use baton_coordinator::types::encoding::FeatureLevel;
-use std::{sync::Arc, time::Duration};
+use baton_raft::NodeId;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Passes the stored addresses to the connections, and those of moved nodes to the led groups, until
-/// the node stops.
+/// Passes the stored and reported addresses to the connections, and those of moved nodes to the led
+/// groups, until the node stops.
 pub async fn follow(inner: Arc<Inner>) {
     loop {
         baton_raft::tick::sleep(INTERVAL).await;
         let (Some(meta), Some(raft)) = (inner.group(META), inner.raft.get()) else { continue };
         meta.members().iter().for_each(|(node, address)| raft.set_address(*node, address));
+        for (node, address) in reported_moves(&inner) {
+            raft.report_address(node, &address);
+        }
         // All nodes may have moved together. Then only the settings know where they are.
         raft.try_configured_addresses(!inner.quorum_answers(META));
         if inner.meta.image().feature_level >= FeatureLevel::V0_2
@@ -34,14 +42,20 @@ pub async fn follow(inner: Arc<Inner>) {
     }
 }
 
-/// Stores the addresses of moved nodes, if this node leads Raft group `no`.
+/// The new addresses of other nodes that running peers have reported.
+fn reported_moves(inner: &Inner) -> BTreeMap<NodeId, String> {
+    let peers = lock(&inner.peers);
+    let running = peers.values().filter(|peer| peer.is_alive(inner.now()));
+    let moves = running.flat_map(|peer| peer.status.details.moved_nodes.clone());
+    moves.filter(|(node, _)| *node != inner.config.node).collect()
+}
+
+/// Stores the addresses of moved nodes, if this node leads the Raft group.
 async fn store_moved(inner: &Inner, raft_group: RaftGroup) {
-    let Some(raft) = inner.raft.get() else { return };
-    let Some(group) = raft.group(raft_group.0).filter(|group| group.status().is_leader) else {
+    let Some(group) = inner.group(raft_group).filter(|group| group.status().is_leader) else {
         return;
     };
-    let (mut moved, members) = (raft.addresses_in_use(), group.members());
-    moved.retain(|node, address| members.get(node).is_some_and(|stored| stored != address));
+    let moved = inner.unstored_addresses(raft_group);
     if moved.is_empty() || group.settled_voters().is_none() {
         return;
     }

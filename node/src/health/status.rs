@@ -74,8 +74,20 @@ impl Inner {
                 checksums: self.checksum_reports(),
                 vitals: self.own_vitals().map(Box::new),
                 hosting: Some(Box::new(self.own_hosting())),
+                moved_nodes: self.unstored_addresses(META),
             },
         }
+    }
+
+    /// The addresses in use that differ from those that a Raft group has stored.
+    pub fn unstored_addresses(&self, raft_group: RaftGroup) -> BTreeMap<NodeId, String> {
+        let (Some(group), Some(raft)) = (self.group(raft_group), self.raft.get()) else {
+            return BTreeMap::new();
+        };
+        let members = group.members();
+        let mut moved = raft.addresses_in_use();
+        moved.retain(|node, address| members.get(node).is_some_and(|stored| stored != address));
+        moved
     }
 
     /// The voters of the meta group, or the configured nodes while the cluster forms.
@@ -236,7 +248,7 @@ impl Inner {
         all.into_iter().collect()
     }
 
-    /// The part of the status that a node with the data of Raft group `no` knows.
+    /// The part of the status that a node with the data of a Raft group knows.
     fn raft_status(&self, group: RaftGroup) -> ShardStatus {
         let s = self.report(group);
         ShardStatus {

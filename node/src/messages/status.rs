@@ -89,6 +89,9 @@ pub struct NodeDetails {
     /// None before version 0.8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hosting: Option<Box<Hosting>>,
+    /// The new addresses that the node has seen in use, until the meta group stores them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub moved_nodes: BTreeMap<NodeId, String>,
 }
 
 /// What the placement of shards needs to know about a node.

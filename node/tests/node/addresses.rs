@@ -55,6 +55,38 @@ async fn moved_nodes_serve_again_by_themselves() {
     w.stop_all().await;
 }
 
+/// Neither of the two can announce its address to the other, and the leader is one of them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_moved_nodes_find_each_other_through_the_third() {
+    let mut w = NodeHarness::start(3).await;
+    declare(w.any(1), 6).await;
+    wait_until_found(&w).await;
+    w.stop(2).await;
+    w.stop(3).await;
+    let old_address = w.peers.insert(2, reserve_address()).unwrap();
+    w.restart(2).await.unwrap();
+    w.wait_until_ready().await;
+    eventually_async("node 2 leads the meta group", async || {
+        w.nodes[&1].drain().await;
+        w.nodes[&1].cluster().meta.leader == Some(2)
+    })
+    .await;
+
+    w.peers.insert(3, reserve_address());
+    let mut outdated = w.config(3);
+    outdated.peers.insert(2, old_address);
+    let disks = &w.disks[&3];
+    let node = Node::start(outdated, disks.wal.mount(), disks.snapshots.mount()).await.unwrap();
+    w.nodes.insert(3, node);
+    eventually_async("node 3 learns that its new address is stored", async || {
+        let cluster = w.nodes[&3].cluster();
+        let is_found = cluster.nodes.iter().all(|n| n.alive && n.peer == w.peers[&n.id]);
+        if is_found { Ok(()) } else { Err(cluster.nodes) }
+    })
+    .await;
+    w.stop_all().await;
+}
+
 /// The disk of a node returns on another machine, while the former process still runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn later_process_of_a_node_replaces_the_earlier_one() {

@@ -67,6 +67,11 @@ impl RaftNode {
         self.shared.peers.addresses().store(node, address);
     }
 
+    /// Notes the address at which another node has reached a node.
+    pub fn report_address(&self, node: NodeId, address: &str) {
+        self.shared.peers.addresses().report(node, address);
+    }
+
     /// Whether to look for nodes at the addresses in the settings too, because no quorum answers at
     /// the stored ones.
     pub fn try_configured_addresses(&self, without_quorum: bool) {

@@ -1,10 +1,10 @@
 //! The addresses of the other nodes, and which process of a node is its present one (`safety.md`
 //! 34).
 //!
-//! A node can be known under three addresses: the one that its own process announces in every
-//! connection, the one that the cluster has stored, and the one in the settings of this node. They
-//! are tried in this order. Each counts only for a connection whose handshake has shown the right
-//! node.
+//! A node can be known under four addresses: the one that its own process announces in every
+//! connection, the one that the cluster has stored, the one that another node reports, and the one
+//! in the settings of this node. They are tried in this order. Each counts only for a connection
+//! whose handshake has shown the right node.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -39,6 +39,8 @@ pub struct Announcement {
 struct Peer {
     configured: Option<String>,
     stored: Option<String>,
+    /// Where another node has reached the peer. Kept until the peer announces itself.
+    reported: Option<String>,
     announced: Option<String>,
     /// The peer answers at another address than the announced one only.
     announced_fails: bool,
@@ -58,7 +60,8 @@ impl Peer {
     fn candidates(&self, without_quorum: bool) -> Vec<String> {
         let unknown = self.stored.is_none() && self.announced.is_none();
         let configured = self.configured.as_ref().filter(|_| unknown || without_quorum);
-        let mut order = [self.announced.as_ref(), self.stored.as_ref(), configured];
+        let mut order =
+            [self.announced.as_ref(), self.stored.as_ref(), self.reported.as_ref(), configured];
         if self.announced_fails {
             order.rotate_left(1);
         }
@@ -127,6 +130,11 @@ impl Addresses {
         self.change(node, |peer| {
             peer.stored.get_or_insert_with(|| address.into());
         });
+    }
+
+    /// Notes the address at which another node has reached a node.
+    pub fn report(&self, node: NodeId, address: &str) {
+        self.change(node, |peer| peer.reported = Some(address.into()));
     }
 
     /// Changes what is known of a node. Open connections end if another address is now the first.
@@ -256,6 +264,9 @@ impl Addresses {
         let moved = self.change(from, |peer| {
             peer.start = peer.start.max(theirs.start);
             let address = Some(&theirs.address).filter(|a| !a.is_empty());
+            if address.is_some() {
+                peer.reported = None;
+            }
             let is_new = address.is_some() && peer.announced.as_ref() != address;
             if is_new {
                 peer.announced_fails = false;

@@ -46,6 +46,18 @@ fn node_is_looked_for_where_it_says_it_is() {
 }
 
 #[test]
+fn reported_address_is_tried_until_the_node_announces_its_own() {
+    let known = addresses();
+    known.note_reached(3, "stored");
+    let version = known.version(3);
+    known.report(3, "reported");
+    assert_eq!(known.candidates(3), ["stored", "reported", "configured"]);
+    assert_eq!(known.version(3), version, "a report closes no connection");
+    assert!(accepts(&known, 0, "moved"));
+    assert_eq!(known.candidates(3), ["moved", "stored", "configured"]);
+}
+
+#[test]
 fn address_counts_only_where_the_node_answers() {
     let known = addresses();
     assert!(accepts(&known, 0, "wrong"));
