@@ -263,7 +263,9 @@ impl ClientHistory {
         // The results of a commit have the order of its offsets.
         let is_commit = o.ok && calls.iter().any(|c| matches!(c, OpenCall::Commit(..)));
         let results = is_commit.then(|| o.parse::<CommitResponse>()).flatten();
-        let mut results = results.map(|r| r.results).unwrap_or_default().into_iter();
+        let results = results.map(|r| r.results).unwrap_or_default();
+        let is_all_refused = is_commit && results.iter().all(|r| r.code.is_some());
+        let mut results = results.into_iter();
         let is_fetch = o.ok && calls.iter().any(|c| matches!(c, OpenCall::Fetch(..)));
         let offsets = is_fetch.then(|| o.parse::<OffsetsResponse>()).flatten();
         let offsets = offsets.map(|r| r.offsets).unwrap_or_default();
@@ -279,6 +281,8 @@ impl ClientHistory {
                         }
                     }
                 },
+                // A commit creates the group only if it stores an offset.
+                OpenCall::ChangeGroup(id) if is_all_refused => self.groups.discard_call(id),
                 OpenCall::Fetch(id, p) if o.ok || o.code == code::UNKNOWN_GROUP => {
                     let group = p.split('/').next().unwrap_or_default();
                     let found = offsets

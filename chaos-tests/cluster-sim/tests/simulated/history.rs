@@ -61,6 +61,23 @@ fn commits_and_fetches_are_checked() {
 }
 
 #[test]
+fn only_a_commit_that_stores_an_offset_creates_the_group() {
+    let commit = r#"{"offsets":[{"topic":"t","partition":0,"offset":7}]}"#;
+    let unknown = r#"{"type":"","title":"","status":404,"detail":"","action":"","code":"UNKNOWN_GROUP","retriable":false}"#;
+    for (code, is_stored) in [("null", true), (r#""UNKNOWN_TOPIC_OR_PARTITION""#, false)] {
+        for (status, answer) in [(200, "{}"), (404, unknown)] {
+            let mut o = ClientHistory::default();
+            let number = request(&mut o, 1, "PUT", "/v1/groups/g/offsets", commit);
+            let results = format!(r#"{{"results":[{{"topic":"t","partition":0,"code":{code}}}]}}"#);
+            respond(&mut o, 2, number, 200, &results).unwrap();
+            let number = request(&mut o, 3, "GET", "/v1/groups/g", "");
+            respond(&mut o, 4, number, status, answer).unwrap();
+            assert_eq!(broken(&o), is_stored != (status == 200), "{code}, then {status}");
+        }
+    }
+}
+
+#[test]
 fn deletions_topics_groups_and_settings_are_checked() {
     let mut o = ClientHistory::default();
     let mut call = |at, method: &str, path: &str, body: &str, status, answer: &str| {
