@@ -39,7 +39,7 @@ impl Disks {
         self.snapshots.set_full(full);
         self.state.set_full(full);
     }
-    /// The names of the permanent files.
+    /// The names of the files that hold data, including a snapshot that is being received.
     fn files(disk: &SimDisk) -> Vec<String> {
         let mut names: Vec<String> = disk
             .copy()
@@ -177,7 +177,8 @@ async fn fail_sync(cluster: &Arc<Cluster>, node: u64, files: bool, clean: bool, 
 }
 
 /// Damages a file while the node is stopped. The node must refuse to start with a damaged log or
-/// snapshot, and start again with the original bytes. It replaces a damaged checkpoint store.
+/// snapshot, and start again with the original bytes. It replaces a damaged checkpoint store, and
+/// discards a snapshot that it had not finished receiving.
 async fn flip_bit(cluster: &Arc<Cluster>, node: u64, damage: Damage, at: u64, down: Ms) -> bool {
     if !cluster.is_up(node) {
         return false;
@@ -189,19 +190,7 @@ async fn flip_bit(cluster: &Arc<Cluster>, node: u64, damage: Damage, at: u64, do
     if damage == Damage::Checkpoint {
         d.state.set_damaged();
         pause(down).await;
-        cluster.restart(node);
-        let up = wait_for_start(cluster, node, 20_000).await;
-        cluster.with_control(node, |c| c.may_end = false);
-        if !up && !cluster.has_violation() && cluster.ended(node).is_some() {
-            cluster.record_violation(
-                "durable",
-                format!(
-                    "node {node} does not start with a damaged checkpoint store: {:?}",
-                    cluster.ended(node)
-                ),
-            );
-        }
-        return up;
+        return start_despite(cluster, node, "a damaged checkpoint store").await;
     }
     let disk = if damage == Damage::Log { &d.wal } else { &d.snapshots };
     let names = Disks::files(disk);
@@ -217,6 +206,9 @@ async fn flip_bit(cluster: &Arc<Cluster>, node: u64, damage: Damage, at: u64, do
         }
     });
     cluster.event(format!("a bit flips in {name} of node {node}"));
+    if name.ends_with(".part") {
+        return start_despite(cluster, node, "a damaged, unfinished transfer").await;
+    }
     cluster.restart(node);
     let up = wait_for_start(cluster, node, 20_000).await;
     if up {
@@ -232,6 +224,20 @@ async fn flip_bit(cluster: &Arc<Cluster>, node: u64, damage: Damage, at: u64, do
     pause(down).await;
     cluster.restart(node);
     refused.is_some()
+}
+
+/// Restarts a node that must recover from the damage by itself.
+async fn start_despite(cluster: &Arc<Cluster>, node: u64, damage: &str) -> bool {
+    cluster.restart(node);
+    let up = wait_for_start(cluster, node, 20_000).await;
+    cluster.with_control(node, |c| c.may_end = false);
+    if !up && !cluster.has_violation() && cluster.ended(node).is_some() {
+        cluster.record_violation(
+            "durable",
+            format!("node {node} does not start with {damage}: {:?}", cluster.ended(node)),
+        );
+    }
+    up
 }
 
 async fn start_with_empty_disk(cluster: &Arc<Cluster>, node: u64, ms: Ms) -> bool {
