@@ -1,5 +1,6 @@
 //! What the tasks of a node share, and what the node knows without asking another.
 
+pub mod freshness;
 pub mod hosts;
 pub mod inner;
 pub mod lag_cache;

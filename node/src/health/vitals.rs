@@ -53,11 +53,15 @@ impl Inner {
             let (committed, last) = (status.committed, status.last_log);
             return Some(Sample::Leader { committed, last, time_to_deliver_ms });
         }
+        let peers = lock(&self.peers);
+        let leader = peers.get(&status.leader?)?;
         // Nodes do not report their position in the meta group.
-        let leader =
-            lock(&self.peers).get(&status.leader?)?.status.hosted_shards.get(&raft_group).cloned();
-        let applied_by_leader = leader.map_or(0, |report| report.applied);
-        Some(Sample::Follower { applied: status.last_applied, applied_by_leader })
+        let report = leader.status.hosted_shards.get(&raft_group);
+        Some(Sample::Follower {
+            applied: status.last_applied,
+            applied_by_leader: report.map_or(0, |report| report.applied),
+            reported_at: leader.received,
+        })
     }
 
     pub fn own_vitals(&self) -> Option<Vitals> {

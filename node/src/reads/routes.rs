@@ -1,6 +1,6 @@
 //! Reads of routes, which wait for a change. Every node that hosts the group serves them from its
 //! own replica. It asks the leader before it says that a key does not exist, and while its replica
-//! stays behind.
+//! is outdated.
 
 use super::sizes::ITEM_BYTES;
 use crate::{
@@ -50,7 +50,7 @@ impl Inner {
     pub async fn routes(&self, query: RoutesQuery) -> Result<Option<Routes>, RequestError> {
         let group = self.raft_group_of(&query.group);
         let result = match self.leader(group).filter(|leader| *leader != self.config.node) {
-            Some(leader) if !self.hosts(group) || self.is_behind(group) => {
+            Some(leader) if !self.hosts(group) || !self.is_current(group) => {
                 self.forward_routes(leader, query).await
             }
             Some(leader) => match self.hosted_routes(&query).await {
@@ -139,7 +139,7 @@ impl Inner {
         // A replica that is cut off or behind would serve outdated routes for as long as that lasts.
         if !self.hosts(RaftGroup::of(shard))
             || !self.quorum_answers(RaftGroup::of(shard))
-            || self.is_behind(RaftGroup::of(shard))
+            || !self.is_current(RaftGroup::of(shard))
             || shared.stopped().is_some()
         {
             let reason = format!("this node has no current replica of shard {shard}");

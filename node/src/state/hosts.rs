@@ -207,9 +207,11 @@ impl Inner {
         lock(&self.work).gives_way_for_space
     }
 
-    /// Whether this node's replica of a Raft group stays behind its leader's.
-    pub fn is_behind(&self, group: RaftGroup) -> bool {
-        lock(&self.work).behind.contains(&group)
+    /// Whether this node leads a Raft group, or its replica has recently matched the leader's.
+    pub fn is_current(&self, group: RaftGroup) -> bool {
+        let now = self.now();
+        self.group(group).is_some_and(|group| group.status().is_leader)
+            || lock(&self.work).is_replica_current(group, now)
     }
 
     pub fn is_disk_full(&self) -> bool {

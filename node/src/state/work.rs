@@ -1,6 +1,7 @@
 //! What this node has measured of its own work: whether it commits as a leader, and keeps up as a
 //! follower.
 
+use super::freshness::{Freshness, LeaderPosition};
 use crate::{
     messages::status::{FailedWrite, OverdueWrite, UpstreamStreak},
     raft_group::RaftGroup,
@@ -29,7 +30,7 @@ const INTERRUPTION_MS: Millis = 3_000;
 #[derive(Clone, Copy, Debug)]
 pub enum Sample {
     Leader { committed: u64, last: u64, time_to_deliver_ms: Option<Millis> },
-    Follower { applied: u64, applied_by_leader: u64 },
+    Follower { applied: u64, applied_by_leader: u64, reported_at: Millis },
 }
 
 /// How long a position in the log has been on its way to a target.
@@ -56,6 +57,7 @@ pub struct Work {
     sampled_at: Millis,
     commits: BTreeMap<RaftGroup, Backlog>,
     replicas: BTreeMap<RaftGroup, Backlog>,
+    freshness: BTreeMap<RaftGroup, Freshness>,
     pub overdue: BTreeMap<RaftGroup, OverdueWrite>,
     pub behind: BTreeSet<RaftGroup>,
     /// When this node last gave way because it could not commit, and when a probe then cleared it.
@@ -81,8 +83,10 @@ impl Work {
         self.overdue.clear();
         self.behind.clear();
         for (&group, sample) in samples {
+            let freshness = self.freshness.entry(group).or_default();
             match *sample {
                 Sample::Leader { committed, last, time_to_deliver_ms } => {
+                    freshness.advance(committed, LeaderPosition { applied: committed, at: now });
                     self.replicas.remove(&group);
                     let backlog = self.commits.entry(group).or_default();
                     *backlog = backlog.advance(committed, last, elapsed_ms);
@@ -94,7 +98,9 @@ impl Work {
                         self.overdue.insert(group, OverdueWrite { waited_ms, is_advancing });
                     }
                 }
-                Sample::Follower { applied, applied_by_leader } => {
+                Sample::Follower { applied, applied_by_leader, reported_at } => {
+                    let newest = LeaderPosition { applied: applied_by_leader, at: reported_at };
+                    freshness.advance(applied, newest);
                     self.commits.remove(&group);
                     let backlog = self.replicas.entry(group).or_default();
                     *backlog = backlog.advance(applied, applied_by_leader, elapsed_ms);
@@ -105,6 +111,10 @@ impl Work {
                 }
             }
         }
+    }
+
+    pub fn is_replica_current(&self, group: RaftGroup, now: Millis) -> bool {
+        self.freshness.get(&group).is_some_and(|freshness| freshness.is_current(now))
     }
 
     pub fn record_disk(&mut self, is_full: bool, now: Millis) {
@@ -187,7 +197,7 @@ mod tests {
     }
 
     fn follower(applied: u64, applied_by_leader: u64) -> Option<Sample> {
-        Some(Sample::Follower { applied, applied_by_leader })
+        Some(Sample::Follower { applied, applied_by_leader, reported_at: 0 })
     }
 
     #[test]
