@@ -29,13 +29,16 @@ impl RevocationChecker {
             .iter()
             .any(|r| matches!(r, Record::Replaced(_) | Record::Regex { .. } | Record::Classic(_)));
         let Some(before) = before.filter(|_| !subscriptions_changed) else { return Ok(()) };
-        for r in &b.records {
+        for (index, r) in b.records.iter().enumerate() {
             let Record::Reconciled(r) = r else { continue };
             let updated = b.records.iter().any(|x| {
                 matches!(x, Record::MemberUpdated { member, .. } if *member == r.member)
                     || matches!(x, Record::Joined(j) if j.member == r.member)
             });
-            if updated {
+            // A member that hands over subscribes to nothing during a pause.
+            let was_paused = b.records[index..].iter().any(|x| matches!(x, Record::Resumed));
+            let hands_over = g.members.get(&r.member).is_some_and(|m| m.hands_over());
+            if updated || was_paused && hands_over {
                 continue;
             }
             if let Some(p) =
