@@ -96,7 +96,12 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     (
         "node",
         &["state"],
-        &[&["lag_cache", "outages", "pauses", "served_routes", "work"], &["inner"], &["hosts"]],
+        &[
+            &["freshness", "lag_cache", "outages", "pauses", "served_routes"],
+            &["work"],
+            &["inner"],
+            &["hosts"],
+        ],
     ),
     (
         "node",
