@@ -31,6 +31,7 @@ const VARIABLE: &[(&str, &str)] = &[
     ("peer", r#""127.0.0.1:7700""#),
     ("peer_address", r#""10.0.0.2:7700""#),
     ("since_heartbeat_ms", "20"),
+    ("state_budget", r#"{"total_bytes": 1073741824, "used_bytes": 3037}"#),
     ("term", "1"),
     ("topic_id", r#""f7478ea25782185af4657b5cb0bc9dd2""#),
     ("uptime_ms", "60000"),
