@@ -83,6 +83,9 @@ def gets(*paths: str) -> Reads:
 
 def many_keys(cluster: Cluster) -> Reads:
     """A group with 100,000 keys and their history, and a topic with 100,000 partitions."""
+    # The case of `verify` runs without a Kafka client.
+    from age_kafka import create_topic
+
     node = cluster.nodes[0]
     cluster_id = call(node, "GET", "/v1/cluster")["cluster_id"]
     call(node, "PUT", f"/v1/topics/{LARGE}", {"partitions": 100_000})
@@ -91,6 +94,8 @@ def many_keys(cluster: Cluster) -> Reads:
     start_group(node, LARGE, 100_000, 20)
     removed = [str(uuid.UUID(int=n)) for n in range(1, 2_000)]
     call(node, "PATCH", f"/v1/groups/{LARGE}/keys", {"remove": removed})
+    # Kafka's tools see only groups that use a Kafka topic.
+    Member(node, LARGE, "consumer", [create_topic(node.options["upstream"])]).beat()
     # The position before the first entry of all eight shards.
     beginning = f"{int(cluster_id[-8:], 16):x}" + "-0" * 8
     of_group = ["", "/assignment", "/routes", "/history", "/load", "/lag", "/keys", "/removed-keys"]
@@ -104,7 +109,7 @@ def many_keys(cluster: Cluster) -> Reads:
         "GET /v1/events": replace(events, min_bytes=10_000_000),
         **gets("/v1/cluster", "/v1/whoami", "/healthz", "/readyz", "/openapi.json"),
         "POST /v1/groups/{group}/plan": plan,
-        **descriptions_of_workers(),
+        **descriptions_of_workers(cluster.nodes),
     }
 
 

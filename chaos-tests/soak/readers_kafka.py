@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from cluster import PATIENCE, PROGRAMS, Cluster, Node, reserve_port, wait_until
-from exhaust import call
+from exhaust import call, keep_members
 from readers_clients import LARGE, Read, Reads, kafka_read, receive
 
 NO_TAGS = NULL = b"\x00"
@@ -96,11 +96,14 @@ def _start_streams_group(nodes: list[Node]) -> Read:
     return replace(describe, heartbeats=tuple(heartbeats))
 
 
+def _long_subscription() -> bytes:
+    return _compact_array([_compact_string(f"{n:x<249}") for n in range(4_100)])
+
+
 def _start_share_group(nodes: list[Node]) -> Read:
     """A member with a long subscription. Returns the read that describes it."""
-    topics = _compact_array([_compact_string(f"{n:x<249}") for n in range(4_100)])
     member = [_compact_string("shared"), _compact_string("m"), _int32(0), NULL]
-    heartbeat = _flexible(76, 1, [*member, topics])
+    heartbeat = _flexible(76, 1, [*member, _long_subscription()])
     describe = _describe(77, 1, "shared", MEGABYTE)
     _join(nodes, heartbeat, describe)
     return replace(describe, heartbeats=(heartbeat,))
@@ -131,11 +134,21 @@ def without_kafka(node: Node) -> Reads:
     return {"METADATA": kafka_read(3, 4, names + b"\x00", MEGABYTE)}
 
 
-def descriptions_of_workers() -> Reads:
-    """For a large group of HTTP workers."""
+def descriptions_of_workers(nodes: list[Node]) -> Reads:
+    """For a large group of HTTP workers. Its description leaves out the keys, so each read also
+    names a group with a long subscription."""
+    member = [_compact_string("wide"), _compact_string("m"), _int32(0), NULL * 2, _int32(60_000)]
+    heartbeat = _flexible(68, 1, [*member, _long_subscription(), NULL * 2, EMPTY])
+    keep_members(nodes[0], "wide")
+    _join(nodes, heartbeat, _describe(69, 0, "wide", MEGABYTE))
+    workers = _describe(69, 0, LARGE, 1_000)
+    address = nodes[0].options["kafka"]
+    wait_until("Kafka's tools see the workers", lambda: asyncio.run(receive(address, workers)))
+    classic = _array([_string(LARGE), _string("wide")] * 500)
+    consumer = _compact_array([_compact_string(LARGE), _compact_string("wide")])
     return {
-        "DESCRIBE_GROUPS": kafka_read(15, 0, _array([_string(LARGE)] * 1_000), 400_000),
-        "CONSUMER_GROUP_DESCRIBE": _describe(69, 0, LARGE, 400_000),
+        "DESCRIBE_GROUPS": kafka_read(15, 0, classic, MEGABYTE),
+        "CONSUMER_GROUP_DESCRIBE": _flexible(69, 0, [consumer, b"\x00"], MEGABYTE),
     }
 
 
