@@ -13,7 +13,7 @@ from typing import Any
 from cluster import ROOT, Cluster, Node, wait_until
 from exhaust import call, keep_members
 from readers_clients import LARGE, Reads, http_read
-from readers_kafka import descriptions_of_workers, kafka_groups, lists_of_groups
+from readers_kafka import create_kafka_topic, descriptions_of_workers, kafka_groups, lists_of_groups
 
 
 class Member:
@@ -83,9 +83,6 @@ def gets(*paths: str) -> Reads:
 
 def many_keys(cluster: Cluster) -> Reads:
     """A group with 100,000 keys and their history, and a topic with 100,000 partitions."""
-    # The case of `verify` runs without a Kafka client.
-    from age_kafka import create_topic
-
     node = cluster.nodes[0]
     cluster_id = call(node, "GET", "/v1/cluster")["cluster_id"]
     call(node, "PUT", f"/v1/topics/{LARGE}", {"partitions": 100_000})
@@ -95,7 +92,7 @@ def many_keys(cluster: Cluster) -> Reads:
     removed = [str(uuid.UUID(int=n)) for n in range(1, 2_000)]
     call(node, "PATCH", f"/v1/groups/{LARGE}/keys", {"remove": removed})
     # Kafka's tools see only groups that use a Kafka topic.
-    Member(node, LARGE, "consumer", [create_topic(node.options["upstream"])]).beat()
+    Member(node, LARGE, "consumer", [create_kafka_topic(node)]).beat()
     # The position before the first entry of all eight shards.
     beginning = f"{int(cluster_id[-8:], 16):x}" + "-0" * 8
     of_group = ["", "/assignment", "/routes", "/history", "/load", "/lag", "/keys", "/removed-keys"]
@@ -154,13 +151,16 @@ def _start_of_backup(node: Node, shard: int) -> str:
 def many_groups(cluster: Cluster) -> Reads:
     """40,000 leftover groups, and 2,000 topics and groups with settings."""
     node = cluster.nodes[0]
+    # Kafka's tools list only groups that use a Kafka topic.
+    offset = {"topic": create_kafka_topic(node), "partition": 0, "offset": 1}
 
     def add(first: int) -> None:
-        body = json.dumps({"keys": ["run"]})
         with closing(http.client.HTTPConnection(node.http)) as connection:
             for n in range(first, 40_000, 20):
-                connection.request("PUT", f"/v1/groups/job-{uuid.UUID(int=n)}/keys", body)
-                connection.getresponse().read()
+                for name, items in ("keys", ["run"]), ("offsets", [offset]):
+                    path = f"/v1/groups/job-{uuid.UUID(int=n)}/{name}"
+                    connection.request("PUT", path, json.dumps({name: items}))
+                    connection.getresponse().read()
         for n in range(first, 2_000, 20):
             call(node, "PUT", f"/v1/topics/topic-{n}", {"partitions": 1})
             keep_members(node, f"job-{uuid.UUID(int=n)}")

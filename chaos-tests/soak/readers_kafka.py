@@ -67,6 +67,20 @@ def _describe(key: int, version: int, group: str, min_bytes: int) -> Read:
     return _flexible(key, version, [_compact_array([_compact_string(group)]), b"\x00"], min_bytes)
 
 
+def create_kafka_topic(node: Node) -> str:
+    """Returns the topic's name once Baton knows it."""
+    name, replicas = "events", struct.pack(">h", 1)
+    topic = _string(name) + _int32(48) + replicas + _array([]) * 2
+    create = kafka_read(19, 2, _array([topic]) + _int32(30_000) + b"\x00", 0)
+
+    def is_known() -> bool:
+        asyncio.run(receive(node.options["upstream"], create))
+        return "code" not in call(node, "GET", f"/v1/topics/{name}")
+
+    wait_until("Baton knows Kafka's topic", is_known)
+    return name
+
+
 def _join(nodes: list[Node], heartbeat: Read, describe: Read) -> None:
     """Repeats a member's first heartbeat until the group's description includes the member."""
 
