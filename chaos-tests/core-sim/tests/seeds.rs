@@ -23,6 +23,13 @@ fn runs_break_no_invariant() {
 }
 
 #[test]
+fn hand_over_in_the_batch_that_ends_a_pause_has_a_cause() {
+    // Few seeds have this case.
+    let broken = run(1_799_052_856_003_793, 0, false).broken;
+    assert!(broken.is_none(), "{broken:?}");
+}
+
+#[test]
 fn runs_of_one_seed_are_equal() {
     for seed in 0..RUNS / 20 {
         let (a, b) = (run(seed, 0, false), run(seed, 0, true));
