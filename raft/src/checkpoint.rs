@@ -5,6 +5,7 @@
 //! as unfinished, and the last replaces that mark by the new header. After a crash in between, the
 //! group starts from its snapshot and its log.
 
+mod checksum;
 mod layout;
 
 use std::io;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::GroupNo;
 use crate::runtime::Rt;
 use crate::types::{LogId, StoredMembership, decode, encode};
+use checksum::PairChecksum;
 
 /// Each value is stored in one piece.
 const WHOLE_VALUES: u16 = 1;
@@ -88,11 +90,13 @@ pub(crate) struct Header {
 
 impl Header {
     fn add(&mut self, key: &[u8], value: &[u8]) {
-        (self.pairs, self.sum) = (self.pairs + 1, self.sum.wrapping_add(pair_checksum(key, value)));
+        self.pairs += 1;
+        self.sum = self.sum.wrapping_add(PairChecksum::of(key, value).term());
     }
 
-    fn remove(&mut self, key: &[u8], value: &[u8]) {
-        (self.pairs, self.sum) = (self.pairs - 1, self.sum.wrapping_sub(pair_checksum(key, value)));
+    fn remove(&mut self, pair: PairChecksum) {
+        self.pairs -= 1;
+        self.sum = self.sum.wrapping_sub(pair.term());
     }
 }
 
@@ -104,17 +108,6 @@ pub struct GroupCheckpoint {
     /// Shared by the groups of a store. One at a time encodes, writes or loads its state, because
     /// that takes memory. Never held while waiting for the log or for disk space.
     pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
-}
-
-/// Checksum of one pair. The checksum of a checkpoint is their sum, so pairs can be added and
-/// removed in any order.
-fn pair_checksum(key: &[u8], value: &[u8]) -> u64 {
-    let crc = crc32c::crc32c_append(crc32c::crc32c(key), value);
-    let mut z =
-        (u64::from(crc) << 32 | (value.len() as u64 & 0xffff_ffff)) ^ (key.len() as u64) << 56;
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }
 
 impl GroupCheckpoint {
@@ -183,18 +176,14 @@ impl GroupCheckpoint {
         }
         self.write(at, |stored, header, batches| {
             for (key, new) in changes {
-                let old = stored.get(&key)?;
-                old.iter().for_each(|old| header.remove(&key, old));
                 new.iter().for_each(|new| header.add(&key, new));
-                let whole_key = || layout::whole_key(stored.group, &key);
-                match (old, new) {
-                    (old, new) if header.format == VALUES_IN_PARTS => {
-                        let values = (old.as_deref(), new.as_deref());
-                        layout::replace_parts(stored.group, &key, values, batches)?;
-                    }
-                    (_, Some(new)) => batches.put(whole_key(), new)?,
-                    (Some(old), None) => batches.delete(whole_key(), old.len())?,
-                    (None, None) => {}
+                let former = if header.format == VALUES_IN_PARTS {
+                    layout::replace_parts(&*stored.kv, stored.group, &key, new.as_deref(), batches)?
+                } else {
+                    layout::replace_whole(&*stored.kv, stored.group, &key, new, batches)?
+                };
+                if let Some(former) = former {
+                    header.remove(former);
                 }
             }
             Ok(())
@@ -215,7 +204,8 @@ impl GroupCheckpoint {
             header.format = VALUES_IN_PARTS;
             let whole = layout::whole_key(stored.group, &[]);
             stored.kv.visit(&whole, &whole, &mut |k, v| {
-                layout::replace_parts(stored.group, &k[whole.len()..], (None, Some(v)), batches)?;
+                let key = &k[whole.len()..];
+                layout::replace_parts(&*stored.kv, stored.group, key, Some(v), batches)?;
                 batches.delete(k.to_vec(), v.len())
             })
         })
@@ -325,9 +315,9 @@ mod tests {
     fn checksum_matches_earlier_versions() {
         assert_eq!(
             [
-                pair_checksum(b"", b""),
-                pair_checksum(b"key", b"value"),
-                pair_checksum(&[1; 200], &[2; 70_000])
+                PairChecksum::of(b"", b"").term(),
+                PairChecksum::of(b"key", b"value").term(),
+                PairChecksum::of(&[1; 200], &[2; 70_000]).term()
             ],
             [0, 10_979_973_875_959_925_399, 8_592_305_164_762_768_677]
         );

@@ -11,6 +11,7 @@ use std::io;
 
 use baton_storage::{Batches, Kv, Pair, Visitor};
 
+use super::checksum::PairChecksum;
 use crate::api::GroupNo;
 
 /// Size of a part in bytes.
@@ -85,25 +86,51 @@ pub(super) fn split(group: GroupNo, key: &[u8], value: &[u8]) -> Vec<Pair> {
         .collect()
 }
 
-/// Replaces the parts of `old` by those of `new`.
-pub(super) fn replace_parts(
+/// Replaces a value that is stored in one piece. Returns the checksum of the former pair.
+pub(super) fn replace_whole(
+    kv: &dyn Kv,
     group: GroupNo,
     key: &[u8],
-    (old, new): (Option<&[u8]>, Option<&[u8]>),
+    new: Option<Vec<u8>>,
     batches: &mut Batches,
-) -> io::Result<()> {
-    let (mut old, mut new) = (parts(old), parts(new));
+) -> io::Result<Option<PairChecksum>> {
+    let stored_key = whole_key(group, key);
+    let old = kv.get(&stored_key)?;
+    match (&old, new) {
+        (_, Some(new)) => batches.put(stored_key, new)?,
+        (Some(old), None) => batches.delete(stored_key, old.len())?,
+        (None, None) => {}
+    }
+    Ok(old.map(|old| PairChecksum::of(key, &old)))
+}
+
+/// Replaces the stored parts of a key by those of `new`. Returns the checksum of the former pair.
+/// Reads one part at a time, because a value can be as large as the whole state.
+pub(super) fn replace_parts(
+    kv: &dyn Kv,
+    group: GroupNo,
+    key: &[u8],
+    new: Option<&[u8]>,
+    batches: &mut Batches,
+) -> io::Result<Option<PairChecksum>> {
+    let mut new = parts(new);
+    let mut former = None;
+    let mut has_old_parts = true;
     for number in 0.. {
-        match (old.next(), new.next()) {
+        let stored_key = part_key(group, key, number);
+        let old = if has_old_parts { kv.get(&stored_key)? } else { None };
+        has_old_parts = old.as_ref().is_some_and(|old| old.len() == PART);
+        if let Some(old) = &old {
+            former.get_or_insert_with(|| PairChecksum::of(key, &[])).append(old);
+        }
+        match (old.as_deref(), new.next()) {
             (None, None) => break,
-            (Some(old), None) => batches.delete(part_key(group, key, number), old.len())?,
-            (old, Some(new)) if old != Some(new) => {
-                batches.put(part_key(group, key, number), new.to_vec())?;
-            }
+            (Some(old), None) => batches.delete(stored_key, old.len())?,
+            (old, Some(new)) if old != Some(new) => batches.put(stored_key, new.to_vec())?,
             _ => {}
         }
     }
-    Ok(())
+    Ok(former)
 }
 
 /// Calls `each` for the stored pairs in parts whose key starts with `prefix` and is at least `from`,
@@ -162,7 +189,7 @@ mod tests {
     use crate::checkpoint::{AppliedPosition, Changes, GroupCheckpoint};
     use baton_storage::{KvOp, SimKv};
     use std::collections::BTreeMap;
-    use std::sync::Arc;
+    use std::sync::{Arc, Mutex};
 
     /// The pairs of a checkpoint whose key starts with `prefix` and is at least `from`.
     fn pairs(checkpoint: &GroupCheckpoint, prefix: &[u8], from: &[u8]) -> Vec<Pair> {
@@ -232,24 +259,52 @@ mod tests {
         assert_eq!(pairs(&neighbor, b"", b""), [(vec![], vec![1])]);
     }
 
+    /// Notes the last bytes of the keys that are written, and refuses to read a range.
+    #[derive(Default)]
+    struct SinglePartsKv {
+        kv: SimKv,
+        written: Mutex<Vec<u8>>,
+    }
+
+    impl Kv for SinglePartsKv {
+        fn write(&self, ops: Vec<KvOp>) -> io::Result<()> {
+            for KvOp::Put(key, _) | KvOp::Delete(key) in &ops {
+                self.written.lock().unwrap().extend(key.last());
+            }
+            self.kv.write(ops)
+        }
+        fn batch_bytes(&self) -> usize {
+            self.kv.batch_bytes()
+        }
+        fn flush(&self) -> io::Result<()> {
+            self.kv.flush()
+        }
+        fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+            self.kv.get(key)
+        }
+        fn free_bytes(&self) -> io::Result<u64> {
+            self.kv.free_bytes()
+        }
+        fn visit(&self, _: &[u8], _: &[u8], _: Visitor) -> io::Result<()> {
+            Err(io::Error::other("the whole value is read"))
+        }
+    }
+
     #[test]
-    fn change_writes_only_the_parts_that_differ() {
+    fn change_reads_single_parts_and_writes_only_those_that_differ() {
         let old = vec![1; 10 * PART];
         let mut new = old.clone();
         new[3 * PART] = 2;
         new.truncate(8 * PART + 5);
-        let kv = SimKv::default();
-        let key = |number: u8| vec![0, 1, PARTS, b'k', 0, 0, 0, 0, 0, number];
-        kv.write([0, 9, 10].map(|n| KvOp::Put(key(n), b"untouched".to_vec())).into()).unwrap();
-        let mut batches = Batches::new(&kv);
-        replace_parts(1, b"k", (Some(&old), Some(&new)), &mut batches).unwrap();
+        let store = SinglePartsKv::default();
+        let puts = split(1, b"k", &old).into_iter().map(|(key, part)| KvOp::Put(key, part));
+        store.kv.write(puts.collect()).unwrap();
+        let mut batches = Batches::new(&store);
+        let former = replace_parts(&store, 1, b"k", Some(&new), &mut batches).unwrap();
         batches.finish(Vec::new()).unwrap();
-        let expected = [
-            (key(0), b"untouched".to_vec()),
-            (key(3), new[3 * PART..4 * PART].to_vec()),
-            (key(8), vec![1; 5]),
-        ];
-        assert!(kv.scan(&[]).unwrap() == expected);
+        assert_eq!(former, Some(PairChecksum::of(b"k", &old)));
+        assert_eq!(*store.written.lock().unwrap(), [3, 8, 9, 10]);
+        assert!(store.kv.scan(&[]).unwrap() == split(1, b"k", &new));
     }
 
     /// A value whose parts are being deleted, or are damaged, is left out.
