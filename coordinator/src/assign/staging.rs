@@ -24,6 +24,8 @@ pub struct Planned {
     /// Partitions that are in another member's target until this member is prepared.
     pub moves: Assignment,
     pub standbys: Assignment,
+    /// Partitions that leave a working owner now, because this member's preparation has ended.
+    pub ready: Assignment,
 }
 
 /// Lets the previous target look as if all planned moves were done, and as if standbys had taken
@@ -78,10 +80,14 @@ pub(super) fn stage(c: &mut Constraints, target: &mut Assignment) -> Planned {
                 .preparation(m, p)
                 .is_some_and(|x| x.state == Readiness::Prepared || (is_move && x.has_ended()));
             let standby = prepared.get(p).copied().filter(|id| c.may_stand_in(id, p));
-            let meanwhile = working_owner(g, checkup, p).or(standby);
+            let owner = working_owner(g, checkup, p);
+            let meanwhile = owner.or(standby);
             let waits = !is_ready
                 || is_postponed(g, checkup, m, p)
                 || can_wait(g, checkup, p) && !c.try_stop(m, p);
+            if !waits && owner.is_some() {
+                planned.ready.entry(next.clone()).or_default().insert(p.clone());
+            }
             let Some(holder) = meanwhile.filter(|_| waits) else { continue };
             waiting.push((p.clone(), holder, next));
         }

@@ -3,7 +3,7 @@
 use super::{
     given_up::forget_given_up,
     load::record_moves,
-    upcoming::{OutdatedTopics, move_prepared, record_planned},
+    upcoming::{OutdatedTopics, keep_unprepared, move_prepared, record_planned},
     withheld::{explain_withheld, group_to_assign},
 };
 use crate::{
@@ -252,10 +252,11 @@ pub fn apply_computed_target(draft: &mut Draft, epoch: Epoch, target: &NextTarge
         let instance = instances.get(m)?;
         g.instances.get(instance).filter(|id| !assignment.contains_key(*id)).cloned()
     };
-    let assignment = assignment
+    let mut assignment = assignment
         .iter()
         .filter_map(|(m, partitions)| Some((current_id(m)?, partitions.clone())))
         .collect();
+    let kept = keep_unprepared(g, &target.planned, current_id, &mut assignment);
     // Otherwise each new key or member of a large group would write all partitions to the log.
     let has_level = draft.context.metadata.feature_level >= FeatureLevel::V0_3;
     let change = has_level.then(|| TargetChanged::between(&g.target, &assignment, epoch, inputs));
@@ -264,6 +265,11 @@ pub fn apply_computed_target(draft: &mut Draft, epoch: Epoch, target: &NextTarge
         None => Record::Target { epoch, assignment, inputs: inputs.clone() },
     };
     record_target(draft, record, target);
+    // A static member's leave raises no epoch.
+    if let Some(g) = draft.group().filter(|g| g.epoch == epoch && !kept.is_empty()) {
+        let cause = format!("the next owner of {} is no longer prepared", g.labels(&kept));
+        draft.bump_epoch(HistoryKind::Balancing, cause, None);
+    }
     // Members may have finished preparing while the job ran.
     move_prepared(draft, None);
     if !target.planned.moves.is_empty() {

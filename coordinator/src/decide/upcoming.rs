@@ -4,7 +4,7 @@
 //! A move changes only the target. Revocation and grant follow as after any other target.
 
 use crate::{
-    assign::{Planned, can_wait, is_postponed},
+    assign::{Planned, Targets, can_wait, is_postponed},
     command::error_line,
     draft::{Draft, Effect},
     health::HealthChange,
@@ -26,6 +26,40 @@ impl OutdatedTopics {
         let is_outdated = |t: &&TopicName| !g.is_as_targeted(&Partition::new((*t).clone(), 0));
         Self(g.target_topics.keys().filter(is_outdated).cloned().collect())
     }
+}
+
+/// A member loses its preparations if it leaves or joins again while a job computes `target`. The
+/// partitions then stay with their working owners, if those have room. Returns the ones that stay.
+pub fn keep_unprepared(
+    g: &Group,
+    planned: &Planned,
+    current_id: impl Fn(&MemberId) -> Option<MemberId>,
+    target: &mut Targets,
+) -> Vec<Partition> {
+    let mut taken: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
+    let mut kept: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
+    for (next, partitions) in &planned.ready {
+        let next = current_id(next);
+        let m = next.as_ref().and_then(|id| g.members.get(id));
+        let is_ready = |p| m.and_then(|m| g.preparation(m, p)).is_some_and(Preparation::has_ended);
+        for p in partitions.iter().filter(|p| !is_ready(p)) {
+            let Some(owner) = g.working_member(p) else { continue };
+            let list = kept.entry(owner.clone()).or_default();
+            let count = list.len() + target.get(owner).map_or(0, PartitionSet::len);
+            if g.members[owner].profile.max_partitions.is_some_and(|max| count >= max as usize) {
+                continue;
+            }
+            list.push(p.clone());
+            if let Some(next) = &next {
+                taken.entry(next.clone()).or_default().push(p.clone());
+            }
+        }
+    }
+    for (id, toggled) in taken.iter().chain(&kept) {
+        let partitions = target.entry(id.clone()).or_default();
+        *partitions = partitions.symmetric_difference(&toggled.iter().cloned().collect());
+    }
+    kept.into_values().flatten().collect()
 }
 
 /// Tells the members what to prepare under the target that was just recorded.

@@ -118,6 +118,54 @@ fn report_of_an_earlier_preparation_moves_nothing() {
     assert_eq!((a.count(), b.count()), (4, 0));
 }
 
+#[test]
+fn job_moves_nothing_to_a_member_that_has_lost_its_preparation() {
+    fn join_as_static(w: &mut ShardHarness, id: &str) -> Worker {
+        Worker::join_with(w, id, |h| h.instance_id = Some("i".into()))
+    }
+    fn leave(w: &mut ShardHarness, b: &Worker, is_static: bool) {
+        let Heartbeat { member, incarnation, assignment_revision, .. } = b.request();
+        let leave = Leave { member, incarnation, assignment_revision, is_static };
+        w.request(Command::Leave(leave)).expect("a leave");
+    }
+    for change in ["none", "leave", "temporary leave", "join", "return"] {
+        let mut w = ShardHarness::with_limits(&[("t", 4), ("u", 1)], offload_all());
+        let mut a = Worker::join(&mut w, "a");
+        renew(&mut w, &mut [&mut a]);
+        let mut b = join_as_static(&mut w, "b");
+        renew(&mut w, &mut [&mut a, &mut b]);
+        // The second join falls into the assignment interval, so the move waits for the next job.
+        w.join(&mut HttpMember::new("c", &["u"]));
+        w.join(&mut HttpMember::new("d", &["u"]));
+        b.send(&mut w, b.reports(None));
+        w.auto_jobs = false;
+        w.advance(200);
+        assert_eq!((w.jobs.len(), w.group().target[&a.member.id].len()), (1, 4));
+        let epoch = w.group().epoch;
+        match change {
+            "leave" => leave(&mut w, &b, false),
+            "temporary leave" => leave(&mut w, &b, true),
+            "join" => {
+                let profile = w.member("b").profile;
+                let instance_id = Some("i".into());
+                b.send(&mut w, Heartbeat { profile, instance_id, ..b.member.join_request() });
+            }
+            "return" => {
+                leave(&mut w, &b, true);
+                join_as_static(&mut w, "b2");
+            }
+            _ => {}
+        }
+        assert!(w.run_job());
+        w.run();
+        let (g, is_lost) = (w.group(), change != "none");
+        assert_eq!(g.target_epoch, epoch, "{change}: the rest of the result is applied");
+        assert_eq!(g.target.values().flatten().count(), 5, "{change}");
+        assert_eq!(g.target[&a.member.id].len(), if is_lost { 4 } else { 2 }, "{change}");
+        assert_eq!(g.epoch > epoch, is_lost, "{change}: the next target follows");
+    }
+}
+
 /// Groups in which a partition moves although its preparation has failed: one that opts out of
 /// postponing it (rule 47), and any group below feature level 6.
 fn groups_with_cold_moves() -> [ShardHarness; 2] {
