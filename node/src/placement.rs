@@ -37,12 +37,20 @@ pub struct Host {
     pub budget_bytes: u64,
     /// The disk space that further replicas can use.
     pub disk_bytes: u64,
+    /// The nodes that do not answer it. As a leader, it would replace them.
+    pub silent_peers: Nodes,
 }
 
 /// A steady node without a zone, which has room for everything.
 impl Default for Host {
     fn default() -> Host {
-        Host { health: Health::Steady, zone: None, budget_bytes: u64::MAX, disk_bytes: u64::MAX }
+        Host {
+            health: Health::Steady,
+            zone: None,
+            budget_bytes: u64::MAX,
+            disk_bytes: u64::MAX,
+            silent_peers: Nodes::new(),
+        }
     }
 }
 

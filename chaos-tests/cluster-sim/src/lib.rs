@@ -43,6 +43,7 @@ pub use kafka::{KafkaRun, run_kafka_seed};
 pub use node_commands::{NodeCase, NodeCommand};
 pub use plan::{DRIFT_PPM, FAULTS, Fault, Mixing, Plan, PlannedStep, Target, is_mixed};
 pub use rewinds::{RewindOutcome, run_rewind};
+pub use sickness::Sickness;
 pub use step::{Damage, Exit, Step, Traffic};
 
 use baton_checkers::state::Waiver;

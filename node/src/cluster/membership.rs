@@ -202,6 +202,11 @@ impl Inner {
             if mem::replace(&mut host.health, Health::Steady) != Health::Steady {
                 notes += &format!("; waiting for node {node} to be steady");
             }
+            for (other, host) in &mut hosts {
+                if host.silent_peers.remove(&node) {
+                    notes += &format!("; node {other} does not hear from node {node}");
+                }
+            }
         }
         let placement = place(&shards, &hosts);
         let is_placed = |group: &RaftGroup| {

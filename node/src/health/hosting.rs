@@ -33,6 +33,7 @@ impl Inner {
             state_budget: Usage { used_bytes, total_bytes },
             spare_disk_bytes: disk.map(|(_, free, wanted)| free.saturating_sub(wanted)),
             sizes: self.shard_groups().filter(|group| self.hosts(*group)).map(size).collect(),
+            silent_peers: self.other_nodes().filter(|node| !self.is_alive(*node)).collect(),
         }
     }
 
@@ -90,12 +91,14 @@ impl Inner {
                 if is_steady { Health::Steady } else { Health::Unsteady }
             });
             let hosting = hostings.get(&node);
+            let current = hosting.filter(|_| self.is_alive(node));
             let budget = hosting.map_or(u64::MAX, |hosting| hosting.state_budget.total_bytes);
             Host {
                 health,
                 zone: hosting.and_then(|hosting| hosting.zone.clone()),
                 budget_bytes: budget.saturating_sub(metadata_bytes),
                 disk_bytes: hosting.and_then(|h| h.spare_disk_bytes).unwrap_or(u64::MAX),
+                silent_peers: current.map(|h| h.silent_peers.clone()).unwrap_or_default(),
             }
         };
         (shards, cluster.iter().map(|node| (*node, host(*node))).collect())

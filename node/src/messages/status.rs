@@ -105,6 +105,9 @@ pub struct Hosting {
     pub spare_disk_bytes: Option<u64>,
     /// The shards that it hosts.
     pub sizes: BTreeMap<RaftGroup, ShardSize>,
+    /// The peers that do not answer it.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub silent_peers: Nodes,
 }
 
 /// What a node has measured of its disk, its links and its work. Version 0.7 reports only the first

@@ -71,6 +71,7 @@ impl<'a> Plan<'a> {
             && let Some(from) = self.worst_voter(group)
             && let Some(to) = self.best_target(group, Some(from))
             && self.can_take(group, to)
+            && self.answers_voters(group, to)
             && self.neighbors(group, to, Some(from)) < self.neighbors(group, from, None)
         {
             self.shift(group, from, to);
@@ -154,6 +155,7 @@ impl<'a> Plan<'a> {
             (
                 !self.can_take(group, *node),
                 self.hosts[node].health == Health::Lost,
+                !self.answers_voters(group, *node),
                 self.neighbors(group, *node, leaving),
                 self.excess(*node, self.shards[&group].size.state_bytes),
                 self.hosts[node].health != Health::Steady,
@@ -166,6 +168,7 @@ impl<'a> Plan<'a> {
     fn may_move(&self, group: RaftGroup, from: NodeId, to: NodeId) -> bool {
         !self.voters[&group].contains(&to)
             && self.can_take(group, to)
+            && self.answers_voters(group, to)
             && self.excess(to, self.shards[&group].size.state_bytes) == 0
             && self.neighbors(group, to, Some(from)) <= self.neighbors(group, from, None)
             && self.is_movable(group)
@@ -182,6 +185,12 @@ impl<'a> Plan<'a> {
         let (host, bytes) = (&self.hosts[&node], self.new_disk_bytes(group, node));
         let has_space = self.loads[&node].new_disk_bytes + bytes < host.disk_bytes;
         host.health > Health::Failing && (has_space || self.shards[&group].members.contains(&node))
+    }
+
+    /// Whether every voter of a shard hears from a node. Otherwise two leaders would take turns in
+    /// adding and replacing it.
+    fn answers_voters(&self, group: RaftGroup, node: NodeId) -> bool {
+        self.voters[&group].iter().all(|voter| !self.hosts[voter].silent_peers.contains(&node))
     }
 
     /// The number of a shard's other voters in the zone of `node`, not counting `leaving`.

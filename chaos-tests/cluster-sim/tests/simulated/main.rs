@@ -10,6 +10,8 @@ mod history;
 #[cfg(madsim)]
 mod kafka;
 #[cfg(madsim)]
+mod placement;
+#[cfg(madsim)]
 mod plans;
 
 #[cfg(not(madsim))]

@@ -78,6 +78,24 @@ fn a_leader_that_has_restarted_needs_no_zone_of_a_dead_node() {
 }
 
 #[test]
+fn only_redundancy_gives_a_replica_to_a_node_that_a_voter_does_not_hear_from() {
+    let cut = |mut case: Case| {
+        case.host(1).silent_peers = nodes([4]);
+        case
+    };
+    for (zones, voters, bytes) in
+        [("abbc", "123", 0), ("----", "123 123", 0), ("------", "123 156", 60)]
+    {
+        let case = || Case::new(zones, voters).sized(&[bytes; 2]);
+        assert!(case().placed().contains('4'), "{voters}");
+        assert_eq!(cut(case()).placed(), voters);
+    }
+    assert_eq!(cut(Case::new("abbcc", "123")).placed(), "125");
+    assert_eq!(cut(Case::new("-----", "123").with(Health::Lost, &[2])).placed(), "135");
+    assert_eq!(cut(Case::new("----", "123").with(Health::Lost, &[2])).placed(), "134");
+}
+
+#[test]
 fn counts_even_out_only_toward_steady_nodes() {
     assert_eq!(Case::new("----", "123 123").placed(), "124 123");
     assert_eq!(Case::new("----", "123 123").with(Health::Unsteady, &[4]).placed(), "123 123");
