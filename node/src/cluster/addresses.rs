@@ -29,8 +29,6 @@ pub async fn follow(inner: Arc<Inner>) {
         for (node, address) in reported_moves(&inner) {
             raft.report_address(node, &address);
         }
-        // All nodes may have moved together. Then only the settings know where they are.
-        raft.try_configured_addresses(!inner.quorum_answers(META));
         if inner.meta.image().feature_level >= FeatureLevel::V0_2
             && let Err(error) = raft.begin_to_count_starts().await
         {

@@ -55,6 +55,36 @@ async fn moved_nodes_serve_again_by_themselves() {
     w.stop_all().await;
 }
 
+/// All nodes move, and the last one to return knows only its own new address.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quorum_finds_a_moved_node_through_its_settings() {
+    let mut w = NodeHarness::start(3).await;
+    declare(w.any(1), 6).await;
+    wait_until_found(&w).await;
+    let mut outdated = w.config(3);
+    for id in 1..=3 {
+        w.stop(id).await;
+    }
+    w.peers = reserve_peers(3);
+    for id in 1..=2 {
+        w.restart(id).await.unwrap();
+    }
+    eventually_async("nodes 1 and 2 have stored their new addresses", async || {
+        let nodes = w.nodes[&1].cluster().nodes;
+        let is_stored = nodes.iter().all(|n| n.id == 3 || n.peer == w.peers[&n.id]);
+        if is_stored { Ok(()) } else { Err(nodes) }
+    })
+    .await;
+
+    outdated.peers.insert(3, w.peers[&3].clone());
+    let config = NodeConfig { peers: outdated.peers, ..w.config(3) };
+    let disks = &w.disks[&3];
+    let node = Node::start(config, disks.wal.mount(), disks.snapshots.mount()).await.unwrap();
+    w.nodes.insert(3, node);
+    wait_until_found(&w).await;
+    w.stop_all().await;
+}
+
 /// Neither of the two can announce its address to the other, and the leader is one of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_moved_nodes_find_each_other_through_the_third() {

@@ -72,12 +72,6 @@ impl RaftNode {
         self.shared.peers.addresses().report(node, address);
     }
 
-    /// Whether to look for nodes at the addresses in the settings too, because no quorum answers at
-    /// the stored ones.
-    pub fn try_configured_addresses(&self, without_quorum: bool) {
-        self.shared.peers.addresses().try_configured(without_quorum);
-    }
-
     /// The addresses at which the nodes answer now, this node included.
     pub fn addresses_in_use(&self) -> BTreeMap<NodeId, String> {
         self.shared.peers.addresses().in_use(self.shared.config.node)

@@ -57,11 +57,8 @@ struct Peer {
 }
 
 impl Peer {
-    fn candidates(&self, without_quorum: bool) -> Vec<String> {
-        let unknown = self.stored.is_none() && self.announced.is_none();
-        let configured = self.configured.as_ref().filter(|_| unknown || without_quorum);
-        let mut order =
-            [self.announced.as_ref(), self.stored.as_ref(), self.reported.as_ref(), configured];
+    fn candidates(&self) -> Vec<String> {
+        let mut order = [&self.announced, &self.stored, &self.reported, &self.configured];
         if self.announced_fails {
             order.rotate_left(1);
         }
@@ -85,8 +82,6 @@ struct Known {
     own: Announcement,
     /// A peer has reached this node at its announced address.
     own_is_confirmed: bool,
-    /// No quorum answers, so the configured addresses count too.
-    without_quorum: bool,
     peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -101,7 +96,7 @@ impl Addresses {
         let reaches_all = own.parse::<SocketAddr>().is_ok_and(|a| a.ip().is_unspecified());
         let address = if reaches_all { String::new() } else { own.into() };
         let own = Announcement { address, ..Announcement::default() };
-        Addresses(Arc::new(Mutex::new(Known { own, without_quorum: true, ..Known::default() })))
+        Addresses(Arc::new(Mutex::new(Known { own, ..Known::default() })))
     }
 
     /// Sets the number of this process among those that have used the data directory.
@@ -113,11 +108,6 @@ impl Addresses {
         for (node, address) in addresses {
             self.lock().peers.entry(node).or_default().configured = Some(address);
         }
-    }
-
-    /// Whether the configured addresses count although others are known.
-    pub fn try_configured(&self, without_quorum: bool) {
-        self.lock().without_quorum = without_quorum;
     }
 
     /// Notes the address that the cluster has stored.
@@ -140,11 +130,10 @@ impl Addresses {
     /// Changes what is known of a node. Open connections end if another address is now the first.
     fn change<T>(&self, node: NodeId, change: impl FnOnce(&mut Peer) -> T) -> T {
         let mut known = self.lock();
-        let without_quorum = known.without_quorum;
         let peer = known.peers.entry(node).or_default();
-        let before = peer.candidates(without_quorum).into_iter().next();
+        let before = peer.candidates().into_iter().next();
         let result = change(peer);
-        let first = peer.candidates(without_quorum).into_iter().next();
+        let first = peer.candidates().into_iter().next();
         if before.is_some() && first != before && first != peer.reached {
             peer.version += 1;
         }
@@ -153,21 +142,20 @@ impl Addresses {
 
     /// The addresses at which to look for a node, the best one first.
     pub fn candidates(&self, node: NodeId) -> Vec<String> {
-        let known = self.lock();
-        known.peers.get(&node).map_or_else(Vec::new, |p| p.candidates(known.without_quorum))
+        self.lock().peers.get(&node).map_or_else(Vec::new, Peer::candidates)
     }
 
     /// Changes when an open connection to the node should be replaced. None: no address is known.
     pub fn version(&self, node: NodeId) -> Option<u64> {
         let known = self.lock();
         let peer = known.peers.get(&node)?;
-        (!peer.candidates(known.without_quorum).is_empty()).then_some(peer.version)
+        (!peer.candidates().is_empty()).then_some(peer.version)
     }
 
     /// All nodes with a known address.
     pub fn nodes(&self) -> Vec<NodeId> {
         let known = self.lock();
-        let has_address = |peer: &Peer| !peer.candidates(known.without_quorum).is_empty();
+        let has_address = |peer: &Peer| !peer.candidates().is_empty();
         known.peers.iter().filter(|(_, peer)| has_address(peer)).map(|(node, _)| *node).collect()
     }
 

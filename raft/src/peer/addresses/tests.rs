@@ -27,20 +27,20 @@ fn addresses() -> Addresses {
 fn node_is_looked_for_where_it_says_it_is() {
     let known = addresses();
     assert_eq!(known.candidates(3), ["stored", "configured"]);
-    known.try_configured(false);
-    assert_eq!(known.candidates(3), ["stored"], "a quorum answers");
     known.note_reached(3, "stored");
     let version = known.version(3);
     assert!(accepts(&known, 0, ""), "an empty address says nothing");
-    assert_eq!((known.candidates(3), known.version(3)), (vec!["stored".into()], version));
+    assert_eq!(known.candidates(3), ["stored", "configured"]);
+    assert_eq!(known.version(3), version);
 
     assert!(accepts(&known, 0, "moved"));
-    assert_eq!(known.candidates(3), ["moved", "stored"]);
+    assert_eq!(known.candidates(3), ["moved", "stored", "configured"]);
     assert_ne!(known.version(3), version, "the open connection is replaced");
     let version = known.version(3);
     known.note_reached(3, "moved");
     known.store(3, "moved");
-    assert_eq!((known.candidates(3), known.version(3)), (vec!["moved".into()], version));
+    assert_eq!(known.candidates(3), ["moved", "configured"]);
+    assert_eq!(known.version(3), version);
     assert_eq!(known.version(4), None);
     assert_eq!(known.nodes(), [3]);
 }
