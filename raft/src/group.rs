@@ -18,9 +18,11 @@ use crate::runtime::Executor;
 use crate::types::{Payload, Raft, TypeConfig};
 
 mod changes;
+mod compaction;
 mod members;
 
 use changes::ChangeWatch;
+use compaction::{Compaction, LogFacts};
 
 type Watch<T> = openraft::alias::WatchReceiverOf<TypeConfig, T>;
 type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
@@ -43,7 +45,7 @@ pub(crate) struct Shared {
     all: Watch<openraft::RaftMetrics<TypeConfig>>,
     /// Parameters of a lease check.
     pub(crate) lease: LinearizerOption,
-    log_size: Mutex<LogSize>,
+    compaction: Mutex<Compaction>,
     leader_contact: Arc<LeaderContact>,
     elections_allowed: AtomicBool,
     /// This replica or the meta group's is outvoted. See [`GroupHandle::follow_verdicts`].
@@ -54,17 +56,6 @@ pub(crate) struct Shared {
     pub(crate) transfers: AtomicU64,
     /// Held for reading by each proposal until it is applied.
     proposals: tokio::sync::RwLock<()>,
-}
-
-/// Size of the group's log since its newest snapshot.
-#[derive(Default)]
-struct LogSize {
-    /// Position of the newest snapshot, and roughly the number of bytes appended before it.
-    snapshot: u64,
-    bytes_before: u64,
-    /// Bytes appended when a snapshot was requested because the log was too large or too old. The
-    /// entries before that snapshot are purged.
-    requested_at: Option<u64>,
 }
 
 /// One Raft group on this node. Clones share the group. Each clone observes
@@ -104,7 +95,7 @@ impl GroupHandle {
                 server,
                 all,
                 lease,
-                log_size: Mutex::default(),
+                compaction: Mutex::default(),
                 leader_contact,
                 elections_allowed: AtomicBool::new(true),
                 outvoted: AtomicBool::new(false),
@@ -229,38 +220,28 @@ impl GroupHandle {
     /// requested snapshot is pending.
     pub(crate) async fn compact_log(&self, pinning: bool, limit: u64) -> bool {
         let s = &*self.shared;
-        let (applied, snapshot, purged) = {
+        let (is_leader, appended_bytes) = (self.term_and_leadership().1, s.store.appended());
+        let log = {
             let data = s.raft.data_metrics();
             let data = data.borrow_watched();
-            (
-                position(data.last_applied.as_ref().map(|l| l.index)),
-                position(data.snapshot.as_ref().map(|l| l.index)),
-                position(data.purged.as_ref().map(|l| l.index)),
-            )
+            LogFacts {
+                applied: position(data.last_applied.as_ref().map(|l| l.index)),
+                snapshot: position(data.snapshot.as_ref().map(|l| l.index)),
+                purged: position(data.purged.as_ref().map(|l| l.index)),
+                appended_bytes,
+                is_pinning: pinning,
+                is_leader,
+            }
         };
-        let appended = s.store.appended();
-        let (ask, purge, waits) = {
-            let mut log_size = s.log_size.lock().unwrap_or_else(PoisonError::into_inner);
-            let mut purge = pinning;
-            if snapshot != log_size.snapshot {
-                let requested_at = log_size.requested_at.take();
-                purge |= requested_at.is_some();
-                (log_size.snapshot, log_size.bytes_before) =
-                    (snapshot, requested_at.unwrap_or(appended));
-            }
-            let ask = log_size.requested_at.is_none()
-                && applied > snapshot
-                && (appended - log_size.bytes_before > limit || pinning && purged >= snapshot);
-            if ask {
-                log_size.requested_at = Some(appended);
-            }
-            (ask, purge && snapshot > purged, log_size.requested_at.is_some())
+        let (actions, waits) = {
+            let mut compaction = s.compaction.lock().unwrap_or_else(PoisonError::into_inner);
+            (compaction.next(log, limit, Instant::now()), compaction.awaits_snapshot())
         };
         // An error means that the group has stopped, which `log_retention` reports.
-        if purge {
-            let _ = s.raft.trigger().purge_log(snapshot - 1).await;
+        if actions.purge {
+            let _ = s.raft.trigger().purge_log(log.snapshot - 1).await;
         }
-        if ask {
+        if actions.snapshot {
             let _ = s.raft.trigger().snapshot().await;
         }
         waits
