@@ -22,11 +22,13 @@ enum Fault {
     Freeze,
 }
 
-/// A change, the name of its group and topic, and the address of the node that executes it.
+/// A change, and the name of its group and topic.
 struct Trial<'a> {
     change: &'a Change,
     name: String,
-    server: String,
+    /// The node that executes the change, then the third node. On a busy machine, the forwarder can
+    /// win an election, and only the third node reaches it across the cut.
+    servers: [String; 2],
 }
 
 impl Trial<'_> {
@@ -37,9 +39,12 @@ impl Trial<'_> {
     }
 
     fn execute(&self, request: &str) -> Value {
-        eventually(request, || match send(&self.server, &self.fill_in(request), TIMEOUT) {
-            (200..300 | 404, body) => Ok(body),
-            other => Err(other),
+        let mut servers = self.servers.iter().cycle();
+        eventually(request, || {
+            match send(servers.next().unwrap(), &self.fill_in(request), TIMEOUT) {
+                (200..300 | 404, body) => Ok(body),
+                other => Err(other),
+            }
         })
     }
 
@@ -135,8 +140,9 @@ fn attempt_round(
     drain_others(cluster);
     let mut trials = Vec::new();
     for change in changes {
-        let server = cluster.http[target - 1].clone();
-        let trial = Trial { change, name: format!("case-{}", boottime_ns()), server };
+        let servers =
+            [target, if target == 1 { 2 } else { 1 }].map(|n| cluster.http[n - 1].clone());
+        let trial = Trial { change, name: format!("case-{}", boottime_ns()), servers };
         trials.push((trial.execute_all(change.reversal), trial));
     }
 
