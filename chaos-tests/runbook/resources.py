@@ -79,6 +79,8 @@ def near_budget(operator: Operator) -> None:
     assert node.metric("baton_state_bytes")[0] > 0.8 * node.metric("baton_state_budget_bytes")[0]
     operator.run("baton status", "The state budget of 32 MiB is")
     operator.run("baton group list --sort size", "SIZE")
+    operator.run("baton group list --state empty", "run-1")
+    operator.run("baton offsets list GROUP", "COMMITTED", GROUP="run-1")
     for group in "run-1", "run-2":
         operator.run("baton group delete GROUP --yes", "deleted", GROUP=group)
     wait_until("a new group is accepted", lambda: '"results"' in commit(100))

@@ -75,7 +75,7 @@ pub use describe::*;
 pub use load::ClosedSlot;
 pub use offsets::{check_kafka_join, has_external_offsets};
 pub use request_limits::check_request;
-pub use retention::to_sweep;
+pub use retention::needs_sweep;
 pub use target::{changed_input, measurements};
 pub use withheld::{ROOM_CHECK_MS, find_withheld, group_to_assign};
 

@@ -22,8 +22,9 @@ pub struct GroupConfig {
     /// target by up to 10 s.
     #[serde(rename = "consumer.assignment.interval.ms")]
     pub assignment_interval_ms: u64,
-    /// How long an offset is kept after its commit if no member subscribes to its topic, and an
-    /// empty group after its last change.
+    /// If set, offsets that no member uses expire once the group has not changed for this long,
+    /// and so does an empty group. If not, offsets never expire, and a group without members, keys
+    /// and offsets is deleted after 7 days.
     #[serde(rename = "offsets.retention.minutes")]
     pub offsets_retention_minutes: u64,
     /// Maximum number of partitions that one run of the `weighted` or `load` assignor moves away

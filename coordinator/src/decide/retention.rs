@@ -1,58 +1,56 @@
-//! Retention: offsets that nobody uses expire, and then the empty group does (`safety.md` 18).
+//! Retention: what expires when nobody uses a group (`safety.md` 18).
+//!
+//! Offsets expire only if the group sets `offsets.retention.minutes`. A group without members, keys
+//! and offsets always expires, after that time or its default. Both count from the group's last
+//! change, which is never earlier than a commit, or than the departure of the last member.
 
 use super::{removed_keys, topics::classic_subscriptions};
 use crate::{
     budget::Budget,
     draft::Draft,
     records::Record,
-    types::{classic::ClassicPhase, history_kind::HistoryKind, ids::*, state::*, topics::Metadata},
+    types::{
+        classic::ClassicPhase, config::Setting, history_kind::HistoryKind, ids::*, state::*,
+        topics::Metadata,
+    },
 };
 
-/// The retention time of the group's offsets, ms.
-fn keep_ms(group: &GroupId, image: &Metadata) -> u64 {
-    image.config_of(group).offsets_retention_minutes * 60_000
-}
-
 /// Whether [`expire_offsets`] would change the group at this time of the shard.
-pub fn to_sweep(
-    group: &GroupId,
-    g: &Group,
+pub fn needs_sweep(
+    id: &GroupId,
+    group: &Group,
     image: &Metadata,
     budget: Budget,
     time_ms: u64,
 ) -> bool {
-    let before = time_ms.checked_sub(keep_ms(group, image));
-    is_over(g, before)
-        || removed_keys::expired_until(g, budget, time_ms).is_some()
-        || !expired(g, before).is_empty()
-        || offsets_of_deleted_topics(g, image).next().is_some()
+    removed_keys::expired_until(group, budget, time_ms).is_some()
+        || offsets_of_deleted_topics(group, image).next().is_some()
+        || is_idle(id, group, image, time_ms)
+            && (is_empty(group) || !expiring_offsets(id, group, image).is_empty())
 }
 
 /// Drops offsets of deleted topics and offsets whose retention has passed, then the group itself if
 /// it is empty.
-pub fn expire_offsets(draft: &mut Draft, group: &GroupId) {
+pub fn expire_offsets(draft: &mut Draft, id: &GroupId) {
+    let (image, time_ms) = (draft.context.metadata, draft.context.time_ms);
     drop_offsets_of_deleted_topics(draft);
     removed_keys::expire(draft);
     if draft.image_is_behind() {
-        return; // its settings may be older than what was promised
+        return; // Its settings may be older than those that were acknowledged.
     }
-    let keep_ms = keep_ms(group, draft.context.metadata);
-    let before = draft.context.time_ms.checked_sub(keep_ms);
-    let Some(g) = draft.group() else { return };
-    let partitions: Vec<Partition> = expired(g, before).into_iter().cloned().collect();
+    let Some(group) = draft.group().filter(|group| is_idle(id, group, image, time_ms)) else {
+        return;
+    };
+    let partitions: Vec<Partition> =
+        expiring_offsets(id, group, image).into_iter().cloned().collect();
     if !partitions.is_empty() {
-        draft.add_history(
-            HistoryKind::OffsetsExpired,
-            format!(
-                "{} offsets expired {} minutes after their commit",
-                partitions.len(),
-                keep_ms / 60_000
-            ),
-            None,
-        );
+        let minutes = image.config_of(id).offsets_retention_minutes;
+        let count = partitions.len();
+        let cause = format!("{count} offsets expired {minutes} minutes after the last change");
+        draft.add_history(HistoryKind::OffsetsExpired, cause, None);
         draft.add_record(Record::OffsetsExpired { partitions });
     }
-    if draft.group().is_some_and(|g| is_over(g, before)) {
+    if draft.group().is_some_and(is_empty) {
         draft.add_record(Record::Deleted);
     }
 }
@@ -80,37 +78,37 @@ fn offsets_of_deleted_topics<'a>(
         .map(|(p, _)| p)
 }
 
-/// Offsets whose retention has passed. Offsets of keys, of subscribed topics and of owned
-/// partitions are kept.
-fn expired(g: &Group, before: Option<u64>) -> Vec<&Partition> {
-    let Some(before) = before else { return Vec::new() };
-    let is_old =
-        |(p, o): &(&Partition, &CommittedOffset)| o.time_ms <= before && !p.topic.is_keys();
-    let old: Vec<&Partition> = g.offsets.iter().filter(is_old).map(|(p, _)| p).collect();
-    if old.is_empty() {
-        return old; // most groups: their subscriptions are not needed
+/// Whether the group has not changed for its retention time.
+fn is_idle(id: &GroupId, group: &Group, image: &Metadata, time_ms: u64) -> bool {
+    group.changed_at_ms + image.config_of(id).offsets_retention_minutes * 60_000 <= time_ms
+}
+
+/// The offsets that expire once the group is idle. Offsets of keys, of subscribed topics and of
+/// owned partitions are kept.
+fn expiring_offsets<'a>(id: &GroupId, group: &'a Group, image: &Metadata) -> Vec<&'a Partition> {
+    if !image.sets(id, Setting::OffsetsRetention) {
+        return Vec::new();
     }
-    let subscribed = match g.kind() {
-        GroupKind::Consumer | GroupKind::Streams(_) => Some(g.subscribed_topics()),
-        // In a classic group, retention starts when the last member leaves at the earliest. While
-        // members join, the subscriptions of the next generation are unknown.
-        GroupKind::Classic(c) => Some(c)
-            .filter(|c| matches!(c.phase, ClassicPhase::Empty | ClassicPhase::Stable))
-            .filter(|c| c.empty_since_ms <= before)
+    let subscribed = match group.kind() {
+        GroupKind::Consumer | GroupKind::Streams(_) => Some(group.subscribed_topics()),
+        // While members join, the subscriptions of the next generation are unknown.
+        GroupKind::Classic(classic) => Some(classic)
+            .filter(|classic| matches!(classic.phase, ClassicPhase::Empty | ClassicPhase::Stable))
             .and_then(classic_subscriptions),
     };
     let Some(subscribed) = subscribed else { return Vec::new() };
-    let is_used = |p: &&Partition| g.owners.contains_key(*p) || subscribed.contains(&p.topic);
-    old.into_iter().filter(|p| !is_used(p)).collect()
+    let is_used = |p: &&Partition| {
+        p.topic.is_keys() || group.owners.contains_key(*p) || subscribed.contains(&p.topic)
+    };
+    group.offsets.keys().filter(|p| !is_used(p)).collect()
 }
 
-/// Whether the group has been empty for its retention time: no members, holds, keys or offsets.
-fn is_over(g: &Group, before: Option<u64>) -> bool {
-    let empty = g.members_count() == 0
-        && g.holds.is_empty()
-        && g.keys.is_none()
-        && g.removed_keys.is_empty()
-        && g.offsets.is_empty()
-        && g.quarantined.is_none();
-    empty && before.is_some_and(|b| g.changed_at_ms <= b)
+/// Whether the group has no members, holds, keys or offsets.
+fn is_empty(group: &Group) -> bool {
+    group.members_count() == 0
+        && group.holds.is_empty()
+        && group.keys.is_none()
+        && group.removed_keys.is_empty()
+        && group.offsets.is_empty()
+        && group.quarantined.is_none()
 }

@@ -194,7 +194,7 @@ pub(super) fn sweep_retention(
         }
         checked += 1;
         l.swept = Some(id.clone());
-        if decide::to_sweep(id, g, image, budget, time_ms) {
+        if decide::needs_sweep(id, g, image, budget, time_ms) {
             l.queue_timer(id, Timer::Sweep, now);
         }
         if image.feature_level >= FeatureLevel::V0_5 && budget.free < budget.limit / 2 {

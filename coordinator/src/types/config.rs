@@ -18,8 +18,8 @@ pub struct GroupConfig {
     pub pending_interval_ms: u64,
     /// `consumer.assignment.interval.ms`: the minimum time between two computations of the target.
     pub assignment_interval_ms: u64,
-    /// `offsets.retention.minutes`: how long an offset is kept after its commit once no member
-    /// subscribes to its topic, and an empty group after its last change.
+    /// `offsets.retention.minutes`: how long after its last change a group keeps offsets that no
+    /// member uses, and an empty group is kept. The default applies only to empty groups.
     pub offsets_retention_minutes: u64,
     /// `consumer.assignment.moves.max`: how many partitions the assignors `weighted` and `load` may
     /// move at once although their owner could keep them. 0 means no limit.

@@ -1,4 +1,5 @@
-//! Offsets expire after their retention time, measured by the shard's own time (rule 18).
+//! Offsets expire only after a retention that their group sets, measured by the shard's own time
+//! (rule 18).
 
 use crate::common::*;
 
@@ -17,6 +18,37 @@ fn offset_count(w: &mut ShardHarness) -> usize {
         Err(GroupError::UnknownGroup { .. }) => 0,
         other => panic!("{other:?}"),
     }
+}
+
+#[test]
+fn offsets_never_expire_by_default_but_an_empty_group_does() {
+    let mut w = ShardHarness::new(&[("t", 1)]);
+    commit(&mut w, "t", 0, 5);
+    w.advance(30 * DAY);
+    assert_eq!(offset_count(&mut w), 1);
+    w.request(Command::DeleteOffsets { topic: "t".into() }).expect("nobody subscribes");
+    w.advance(7 * DAY - MINUTE);
+    assert!(w.shard.group(&"g".into()).is_some());
+    w.advance(20 * MINUTE);
+    assert!(w.shard.group(&"g".into()).is_none());
+}
+
+#[test]
+fn retention_of_a_quiet_partition_starts_when_its_owner_leaves() {
+    let mut w = ShardHarness::new(&[("t", 1)]);
+    w.set_config(Setting::OffsetsRetention, Some(30));
+    commit(&mut w, "t", 0, 5);
+    let mut a = HttpMember::new("a", &["t"]);
+    w.join(&mut a);
+    for _ in 0..60 * 6 {
+        w.advance(10_000);
+        w.renew(&mut a);
+    }
+    assert_eq!(w.request(a.leave_request()), Ok(Response::Left));
+    w.advance(29 * MINUTE);
+    assert_eq!(offset_count(&mut w), 1);
+    w.advance(12 * MINUTE);
+    assert_eq!(offset_count(&mut w), 0);
 }
 
 #[test]
@@ -55,6 +87,7 @@ fn offsets_expire_after_their_retention_unless_the_topic_is_subscribed() {
 #[test]
 fn leader_with_a_wrong_wall_clock_expires_nothing() {
     let mut w = ShardHarness::new(&[("t", 2)]);
+    w.set_config(Setting::OffsetsRetention, Some(7 * DAY / MINUTE));
     commit(&mut w, "t", 0, 5);
     w.advance(20 * MINUTE);
     w.shard.step_down();
@@ -66,7 +99,7 @@ fn leader_with_a_wrong_wall_clock_expires_nothing() {
     assert_eq!(offset_count(&mut w), 1, "the shard's time is below seven days");
     commit(&mut w, "t", 1, 6);
     w.advance(DAY + 20 * MINUTE);
-    assert_eq!(offset_count(&mut w), 1, "only the first offset is older than seven days");
+    assert_eq!(offset_count(&mut w), 2, "the second commit has changed the group");
     w.advance(6 * DAY);
     assert_eq!(offset_count(&mut w), 0);
 }
@@ -74,6 +107,7 @@ fn leader_with_a_wrong_wall_clock_expires_nothing() {
 #[test]
 fn shard_time_is_the_sum_of_the_time_served_by_its_leaders() {
     let mut w = ShardHarness::new(&[("t", 1)]);
+    w.set_config(Setting::OffsetsRetention, Some(7 * DAY / MINUTE));
     commit(&mut w, "t", 0, 5);
     for term in 2..8 {
         w.advance(DAY);

@@ -52,6 +52,8 @@ impl NodeGroups {
             let changed = metadata.group_configs.get(&group);
             let config = GroupConfig {
                 session_timeout_ms: metadata.kafka_session_ms(&group),
+                // Kafka's own retention applies, which has this default too.
+                offsets_retention_minutes: metadata.config_of(&group).offsets_retention_minutes,
                 ..metadata.effective_config(&group)
             };
             let is_asked = |s: &Setting| match &r.configuration_keys {
