@@ -19,6 +19,7 @@ use baton_api_types::{
     OwnerState, SetKeysQuery,
 };
 use baton_client::http::Method;
+use clap::ArgAction;
 use serde::Serialize;
 use serde_json::json;
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
@@ -37,11 +38,10 @@ pub enum Command {
         /// Load of each key relative to the others, for the `weighted` and `load` assignors
         #[arg(long, value_name = "N")]
         weight: Option<u32>,
-        /// Bring back the offsets and weights of keys that were removed within the last day
-        #[arg(long)]
-        restore: bool,
+        #[command(flatten)]
+        restore: Restore,
     },
-    /// Remove keys; for a day, `add --restore` brings them back with their offsets and weights
+    /// Remove keys; for a day, `add` brings them back with their offsets and weights
     Remove {
         /// The group id
         group: String,
@@ -110,15 +110,25 @@ pub enum Command {
         /// Only show what would change
         #[arg(long)]
         dry_run: bool,
-        /// Bring back the offsets and weights of keys that were removed within the last day
-        #[arg(long)]
-        restore: bool,
+        #[command(flatten)]
+        restore: Restore,
     },
+}
+
+#[derive(clap::Args, Debug)]
+pub struct Restore {
+    /// Give keys that were removed within the last day their offsets, weights and suspensions back;
+    /// with false, they start fresh
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, default_value_t = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    restore: bool,
 }
 
 pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
     match command {
-        Command::Add { group, names, weight, restore } => add(api, &group, names, weight, restore),
+        Command::Add { group, names, weight, restore: Restore { restore } } => {
+            add(api, &group, names, weight, restore)
+        }
         Command::Remove { group, names } => remove(api, &group, names),
         Command::Suspend { group, names, reason, wait } => {
             suspend(api, &group, names, reason, wait)
@@ -131,7 +141,7 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             list(api, &group, prefix.as_deref(), suspended)
         }
         Command::Describe { group, key } => describe::run(api, &group, &key),
-        Command::Set { group, file, list, force, dry_run, restore } => set(
+        Command::Set { group, file, list, force, dry_run, restore: Restore { restore } } => set(
             api,
             &group,
             input::read(api, &group, &file, &list)?,
@@ -158,12 +168,8 @@ fn add(
 ) -> Result<Exit, Failure> {
     let add = names.into_iter().map(|key| NewKey { key, weight }).collect();
     let patch = KeysPatch { add, ..KeysPatch::default() };
-    let changed = change(
-        api,
-        Method::PATCH,
-        &path(group, if restore { "/keys?restore=true" } else { "/keys" }),
-        &patch,
-    )?;
+    let path_and_query = path(group, &format!("/keys?restore={restore}"));
+    let changed = change(api, Method::PATCH, &path_and_query, &patch)?;
     removed::print_notes(group, &changed, false);
     let is_weighted = || {
         api.get::<GroupView>(&path(group, ""))
@@ -280,9 +286,7 @@ fn set(
     if request.keys.is_empty() {
         print_error("warning: the input has no names. Did the command that produces it fail?");
     }
-    // Older nodes refuse the parameter.
-    let restore = if restore { "&restore=true" } else { "" };
-    let path = path(group, &format!("/keys?force={force}&dry_run={dry_run}{restore}"));
+    let path = path(group, &format!("/keys?force={force}&dry_run={dry_run}&restore={restore}"));
     let changed = change(api, Method::PUT, &path, &request)?;
     removed::print_notes(group, &changed, dry_run);
     let c = &changed.change;

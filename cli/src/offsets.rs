@@ -49,6 +49,9 @@ pub enum Command {
         /// New offset for every partition
         #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
         to: i64,
+        /// New metadata for every partition; without it, the current metadata is discarded
+        #[arg(long, value_name = "TEXT")]
+        metadata: Option<String>,
         /// Only these partitions
         #[arg(long, value_name = "N,...", value_delimiter = ',')]
         partitions: Vec<i32>,
@@ -82,11 +85,12 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             done(api, &found, &describe(&key, found.offsets.clone()))
         }
         Command::List { group, topic, .. } => list(api, &group, topic.as_deref()),
-        Command::Reset { group, key: Some(key), to, yes, .. } => {
-            reset_key(api, &group, key, to, yes)
-        }
-        Command::Reset { group, topic, to, partitions, yes, .. } => {
-            reset(api, &group, &topic.unwrap_or_default(), to, &partitions, yes)
+        Command::Reset { group, topic, key, to, metadata, partitions, yes } => {
+            let new = CommitOffset { topic, key, offset: to, metadata, ..CommitOffset::default() };
+            match new.key.clone() {
+                Some(key) => reset_key(api, &group, &key, new, yes),
+                None => reset(api, &group, &new, &partitions, yes),
+            }
         }
         Command::Delete { group, topic, key, yes } => {
             delete(api, &group, topic.as_deref(), key.as_deref(), yes)
@@ -184,18 +188,19 @@ pub fn describe(group: &str, offsets: Vec<CommittedOffset>) -> String {
 fn reset(
     api: &Api,
     group: &str,
-    topic: &str,
-    to: i64,
+    new: &CommitOffset,
     partitions: &[i32],
     yes: bool,
 ) -> Result<Exit, Failure> {
+    let topic = new.topic.as_deref().unwrap_or_default();
     let (known, revision) =
         api.get_with_revision::<TopicView>(&format!("/v1/topics/{}", escape(topic)))?;
-    let before: BTreeMap<i32, i64> = match api.get::<OffsetsResponse>(&path(group, Some(topic))) {
-        Ok(found) => found.offsets.iter().map(|o| (o.partition, o.offset)).collect(),
-        Err(e) if e.exit == Exit::NotFound => BTreeMap::new(),
-        Err(e) => return Err(e),
-    };
+    let before: BTreeMap<i32, CommittedOffset> =
+        match api.get::<OffsetsResponse>(&path(group, Some(topic))) {
+            Ok(found) => found.offsets.into_iter().map(|o| (o.partition, o)).collect(),
+            Err(e) if e.exit == Exit::NotFound => BTreeMap::new(),
+            Err(e) => return Err(e),
+        };
     let chosen: Vec<i32> =
         if partitions.is_empty() { (0..known.partitions).collect() } else { partitions.to_vec() };
     // The server would commit the other offsets.
@@ -204,40 +209,50 @@ fn reset(
         let why = format!("{topic} has no partition {p}, only 0 to {last}: nothing was changed");
         return Err(Failure::new(why));
     }
-    let rows: Vec<Vec<String>> = chosen
-        .iter()
-        .map(|p| {
-            let old = before.get(p).map_or("-".into(), i64::to_string);
-            vec![topic.into(), p.to_string(), old, to.to_string()]
-        })
-        .collect();
-    note(api, &table(&["TOPIC", "PARTITION", "CURRENT-OFFSET", "NEW-OFFSET"], &rows));
+    let rows = chosen.iter().map(|p| (vec![topic.into(), p.to_string()], before.get(p)));
+    show_reset(api, &["TOPIC", "PARTITION"], rows, new);
     if !yes && !confirm(&format!("Set {} of {group}?", count(chosen.len(), "offset")))? {
         return declined(api);
     }
-    let offset = |p: &i32| CommitOffset {
-        topic: Some(topic.into()),
-        partition: Some(*p),
-        offset: to,
-        ..CommitOffset::default()
-    };
-    // A leader that still knows a deleted topic with this name would lose the offsets with it.
+    let offset = |p: &i32| CommitOffset { partition: Some(*p), ..new.clone() };
+    // In Baton 0.8, a leader that still knows a deleted topic of this name would lose the offsets.
     let query = revision.map(|n| format!("?min_meta_revision={n}")).unwrap_or_default();
     commit(api, &(path(group, None) + &query), chosen.iter().map(offset).collect())
 }
 
 /// Commits by name, because the key's number can change while the user reads the question.
-fn reset_key(api: &Api, group: &str, key: String, to: i64, yes: bool) -> Result<Exit, Failure> {
-    let before: OffsetsResponse = api.get(&key_path(group, &key))?;
-    let old = before.offsets.first().map_or("-".into(), |o| o.offset.to_string());
-    let rows = [vec![key.clone(), old, to.to_string()]];
-    note(api, &table(&["KEY", "CURRENT-OFFSET", "NEW-OFFSET"], &rows));
+fn reset_key(
+    api: &Api,
+    group: &str,
+    key: &str,
+    new: CommitOffset,
+    yes: bool,
+) -> Result<Exit, Failure> {
+    let before: OffsetsResponse = api.get(&key_path(group, key))?;
+    show_reset(api, &["KEY"], [(vec![key.into()], before.offsets.first())], &new);
     if !yes && !confirm(&format!("Set 1 offset of {group}?"))? {
         return declined(api);
     }
-    let offset = CommitOffset { key: Some(key.clone()), offset: to, ..CommitOffset::default() };
-    commit(api, &path(group, None), vec![offset])
-        .map_err(|e| suggest_suspension(api, group, Some(&key), e))
+    commit(api, &path(group, None), vec![new])
+        .map_err(|e| suggest_suspension(api, group, Some(key), e))
+}
+
+/// Shows what a reset replaces. Each row has the cells that name an offset, and its current value.
+fn show_reset<'a>(
+    api: &Api,
+    names: &[&str],
+    rows: impl IntoIterator<Item = (Vec<String>, Option<&'a CommittedOffset>)>,
+    new: &CommitOffset,
+) {
+    let row = |(mut cells, current): (Vec<String>, Option<&CommittedOffset>)| {
+        let metadata = current.map(|current| current.metadata.clone());
+        cells.push(current.map_or("-".into(), |current| current.offset.to_string()));
+        cells.push(new.offset.to_string());
+        cells.push(metadata.filter(|old| Some(old) != new.metadata.as_ref()).unwrap_or_default());
+        cells
+    };
+    let header = [names, &["CURRENT-OFFSET", "NEW-OFFSET", "DISCARDED-METADATA"]].concat();
+    note(api, &table(&header, &rows.into_iter().map(row).collect::<Vec<_>>()));
 }
 
 /// Commits in one request if a node's limits allow it, and otherwise in batches.

@@ -10,7 +10,8 @@ const LIMIT: Parameter =
 const RESTORE: Parameter = optional(
     "restore",
     Type::Boolean,
-    "Keys that were removed within the last day get their offsets, weights and suspensions back.",
+    "By default, keys that were removed within the last day get their offsets, weights and \
+     suspensions back. With `false`, they start fresh.",
 );
 
 impl<B: Backend> Operation<B> {

@@ -58,7 +58,7 @@ pub struct KeysRequest {
 }
 
 /// Query of `PUT /v1/groups/{group}/keys`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetKeysQuery {
     /// Allows the request to remove more than half of the keys.
@@ -68,20 +68,24 @@ pub struct SetKeysQuery {
     #[serde(default)]
     pub dry_run: bool,
     /// As in [`PatchKeysQuery`].
-    #[serde(default)]
+    #[serde(default = "restores_by_default")]
     pub restore: bool,
 }
 
 /// Query of `PATCH /v1/groups/{group}/keys`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PatchKeysQuery {
     /// Added keys get back what they had when they were removed.
-    #[serde(default)]
+    #[serde(default = "restores_by_default")]
     pub restore: bool,
     /// Has no effect. Some clients add it to every request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_meta_revision: Option<u64>,
+}
+
+fn restores_by_default() -> bool {
+    true
 }
 
 /// The result of changing keys. Each list has at most 1,000 names.
@@ -127,7 +131,7 @@ pub struct KeysChangeDetails {
     /// The added keys that were restored; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RemovedKeys>,
-    /// The added keys that start fresh, with what `restore` would have brought back; absent if
+    /// The added keys that start fresh because of `restore=false`, with what they had; absent if
     /// there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_restored: Option<RemovedKeys>,

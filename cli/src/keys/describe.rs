@@ -9,7 +9,9 @@ use crate::{
     stalls,
     text::{printable, suggest},
 };
-use baton_api_types::{GroupLoad, GroupView, HistoryResponse, KeyDetails, LoadUnit, OwnerState};
+use baton_api_types::{
+    GroupLoad, GroupView, HistoryResponse, KeyDetails, LoadUnit, OffsetsResponse, OwnerState,
+};
 use baton_client::http::escape;
 use serde::Serialize;
 
@@ -21,6 +23,8 @@ struct Description<'a> {
     group: &'a str,
     #[serde(flatten)]
     key: KeyDetails,
+    /// The text that was committed with the offset.
+    metadata: Option<String>,
     host: Option<&'a str>,
     /// Why the owner is delaying the key, for example because it sends no heartbeats.
     stuck_because: Option<&'a str>,
@@ -30,7 +34,7 @@ struct Description<'a> {
 }
 
 pub fn run(api: &Api, group: &str, name: &str) -> Result<Exit, Failure> {
-    let Some(key) = key_details::find(api, group, name)? else {
+    let Some(mut key) = key_details::find(api, group, name)? else {
         let list = suggest("keys list", &[group]);
         let message = printable(&format!(
             "{group} has no key {name}; {list} shows its keys, or with --removed those that can be \
@@ -53,9 +57,15 @@ pub fn run(api: &Api, group: &str, name: &str) -> Result<Exit, Failure> {
         .ok()
         .or_else(|| load::read(api, &g));
     let owner = g.members.iter().find(|m| Some(&m.member_id) == key.view.member_id.as_ref());
+    let offsets: OffsetsResponse =
+        api.get(&path(group, &format!("/offsets?key={}", escape(name))))?;
+    // The owner may have committed since the key was read.
+    let committed = offsets.offsets.into_iter().next();
+    key.view.offset = committed.as_ref().map(|committed| committed.offset);
     let description = Description {
         group,
         key,
+        metadata: committed.map(|committed| committed.metadata).filter(|text| !text.is_empty()),
         host: owner.and_then(|m| m.host.as_deref()),
         stuck_because: g.stuck_because.iter().find(|s| is_this(&s.key)).map(|s| s.reason.as_str()),
         load: loads.iter().flat_map(|l| &l.largest).find(|p| is_this(&p.key)).map(|p| p.load),
@@ -112,6 +122,7 @@ impl Description<'_> {
             ("Address", k.address.clone()),
             ("Fencing token", k.token.map(|token| token.to_string())),
             ("Offset", Some(k.offset.map_or("none".into(), |offset| offset.to_string()))),
+            ("Metadata", self.metadata.clone()),
             ("Weight", Some(k.weight.to_string())),
             ("Load", Some(load)),
         ];

@@ -43,13 +43,13 @@ pub fn describe(all: &RemovedKeys) -> String {
 /// Says what a change has discarded, and how to undo a removal.
 pub fn print_notes(group: &str, changed: &KeysChangeDetails, dry_run: bool) {
     if let Some(keys) = &changed.not_restored {
-        let verb = if dry_run { "would bring" } else { "would have brought" };
-        print_error(&format!("note: starting fresh; --restore {verb} back {}", describe(keys)));
+        let verb = if dry_run { "would discard" } else { "has discarded" };
+        print_error(&format!("note: --restore=false {verb} the state of {}", describe(keys)));
     }
     let undo = match &changed.change.removed[..] {
         [] => return,
-        [name] => suggest("keys add --restore", &[group, name]),
-        _ => "`keys add` or `keys set` with --restore".into(),
+        [name] => suggest("keys add", &[group, name]),
+        _ => "`keys add` or `keys set`".into(),
     };
     if !changed.removed_kept {
         print_error(

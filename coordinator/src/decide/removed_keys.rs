@@ -1,7 +1,7 @@
 //! Expires and lists the removed keys that can still be restored.
 //!
 //! A group keeps a removed key's offset, weight and suspension for a day. For example, if a faulty
-//! sync removes `acme` at offset 4711, `baton keys add --restore` brings it back at that offset.
+//! sync removes `acme` at offset 4711, `baton keys add` brings it back at that offset.
 
 use crate::{
     budget::Budget,
