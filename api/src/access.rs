@@ -46,6 +46,10 @@ const SHARED_READS: [&str; 11] = [
     "/openapi.json",
 ];
 
+/// Tickets for topics and settings. An administrator who is limited to some groups needs them for
+/// the settings of those groups. A ticket changes nothing, so it is not audited.
+const METADATA_TICKETS: &str = "/v1/tickets";
+
 /// What a request was allowed with, so that it can be checked again.
 #[derive(Clone)]
 pub(crate) struct Permit {
@@ -55,6 +59,7 @@ pub(crate) struct Permit {
     role: Role,
     group: Option<GroupId>,
     is_shared_read: bool,
+    is_for_any_group: bool,
     /// The principal when the request arrived.
     first: Option<Arc<Principal>>,
 }
@@ -72,6 +77,7 @@ impl Permit {
         let allowed = match self.is_shared_read {
             true if self.first.as_ref().is_none_or(has_same_groups) => Ok(()),
             true => Err(format!("the groups of {} have changed", principal.name)),
+            false if self.is_for_any_group && principal.role >= self.role => Ok(()),
             false => principal.check(self.role, self.group.as_ref().map(|g| g.as_str())),
         };
         allowed.map_err(|why| ApiError::new(code::FORBIDDEN, why))
@@ -113,11 +119,12 @@ pub(crate) fn authorize(
         role,
         group: group_in(path),
         is_shared_read: role == Role::Read && SHARED_READS.contains(&route),
+        is_for_any_group: route == METADATA_TICKETS,
         first: None,
     });
     let principal = permit.as_ref().map(Permit::authenticate).transpose()?;
     let caller = Caller { principal, address: connection.address };
-    let audit = (role == Role::Admin).then(|| {
+    let audit = (role == Role::Admin && route != METADATA_TICKETS).then(|| {
         let target = request.uri().path_and_query().map_or(path, |p| p.as_str());
         caller.audit(format!("{} {target}", request.method()))
     });
@@ -174,6 +181,7 @@ mod tests {
             ("post", "/v1/groups/{group}/members/{member}/heartbeat", Some(Role::Member)),
             ("delete", "/v1/groups/{group}/members/{member}", Some(Role::Member)),
             ("put", "/v1/groups/{group}/offsets", Some(Role::Member)),
+            ("post", "/v1/groups/{group}/tickets", Some(Role::Member)),
             ("post", "/v1/groups/{group}/plan", Some(Role::Read)),
             ("patch", "/v1/groups/{group}/keys", Some(Role::Member)),
             ("put", "/v1/groups/{group}/keys", Some(Role::Member)),

@@ -4,6 +4,7 @@ use baton_api_types::{ClusterView, GroupClients, Outage};
 use baton_coordinator::{
     command::{GroupError, GroupState, HistoryRecord, Request, Response},
     routes::Routes,
+    types::change_tickets::{ChangeTicket, TicketOrder},
     types::ids::{GroupId, MemberId, PollId, TopicName},
     types::state::ShardState,
     types::topics::{MetaCommand, MetaError, Metadata},
@@ -31,7 +32,13 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn change_metadata(
         &self,
         command: MetaCommand,
+        ticket: Option<ChangeTicket>,
     ) -> impl Future<Output = Result<u64, BackendError>> + Send;
+    /// Issues a ticket for one change of topics or settings.
+    fn metadata_ticket(
+        &self,
+        order: TicketOrder,
+    ) -> impl Future<Output = Result<ChangeTicket, BackendError>> + Send;
     /// The committed topics and settings as this node has applied them.
     fn metadata(&self) -> Arc<Metadata>;
     /// As `metadata`, for a response. Fails if this node's copy has diverged.

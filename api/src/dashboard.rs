@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use baton_api_types::code;
+use baton_api_types::{TICKET_HEADER, code};
 use include_dir::{Dir, include_dir};
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
@@ -37,7 +37,11 @@ pub fn cross_origin<B: Backend>(node: B) -> CorsLayer {
     CorsLayer::new()
         .allow_origin(AllowOrigin::predicate(is_node))
         .allow_methods([Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
-        .allow_headers([header::AUTHORIZATION, header::CONTENT_TYPE])
+        .allow_headers([
+            header::AUTHORIZATION,
+            header::CONTENT_TYPE,
+            HeaderName::from_static(TICKET_HEADER),
+        ])
         .expose_headers([header::DATE])
 }
 

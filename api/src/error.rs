@@ -91,6 +91,7 @@ fn group_problem(e: &G) -> Problem {
         G::UnknownKey { .. } => problem(code::UNKNOWN_KEY),
         G::GroupHasKeys { .. } => problem(code::GROUP_HAS_KEYS),
         G::TooManyKeysRemoved { .. } => problem(code::TOO_MANY_KEYS_REMOVED),
+        G::TicketExpired => problem(code::TICKET_EXPIRED),
         G::Loading { .. } | G::Unavailable { .. } => problem(code::UNAVAILABLE).after(RETRY_MS),
     }
 }
@@ -107,6 +108,7 @@ fn meta_problem(e: &M) -> Problem {
         }
         M::OtherDirectory { .. } => problem(code::NODE_ID_USED),
         M::ClusterExists => problem(code::CLUSTER_EXISTS),
+        M::TicketExpired => problem(code::TICKET_EXPIRED),
     }
 }
 

@@ -5,6 +5,7 @@ use crate::{
     caller::Caller,
     error::ApiError,
     limits::{LARGE_READ_TIMEOUT_MS, TIMEOUT_MS_MAX, time_limits},
+    ticket_header::current_ticket,
 };
 use baton_api_types::MetaQuery;
 use baton_coordinator::{
@@ -89,8 +90,8 @@ pub(crate) async fn request_group_at<B: Backend>(
 }
 
 fn request(group: String, command: Command) -> Request {
-    let group = GroupId::from(group);
-    Request { group, command, budget_ms: None, min_meta_revision: 0, principal: None }
+    let change_ticket = current_ticket().filter(|_| command.is_administrative_change());
+    Request { change_ticket, ..Request::new(GroupId::from(group), command) }
 }
 
 async fn send<B: Backend>(

@@ -9,9 +9,9 @@
 //! | the table of operations, and what is built from it | `operations`, `routes`, `openapi` |
 //! | connections and shutdown | `serve`, `stopping`, `flush_on_write` |
 //! | access control | `access`, `caller`, `revocation`, `origin`, `identity` |
-//! | parsing requests | `extract`, `json`, `limits` |
+//! | parsing requests | `extract`, `json`, `limits`, `ticket_header` |
 //! | handlers for workers and routers | `member`, `offsets`, `keys`, `key_routes` |
-//! | handlers for groups and topics | `groups`, `history`, `lag`, `load`, `topics` |
+//! | handlers for groups and topics | `groups`, `history`, `lag`, `load`, `topics`, `tickets` |
 //! | handlers for the cluster | `ops`, `nodes`, `upgrade`, `backup`, `events`, `dashboard` |
 //! | calling the node | `backend`, `node`, `group_request`, `metadata` |
 //! | building responses | `convert`, `error`, `page`, `line`, `reader`, `payload` |
@@ -61,6 +61,8 @@ mod revocation;
 mod routes;
 mod serve;
 mod stopping;
+mod ticket_header;
+mod tickets;
 mod topics;
 mod upgrade;
 

@@ -77,6 +77,7 @@ pub async fn heartbeat<B: Backend>(
         budget_ms: Some(budget_ms),
         min_meta_revision: q.min_meta_revision.unwrap_or(0),
         principal: None,
+        change_ticket: None,
     };
     let mut claim = Some(claim);
     let response = tokio::select! { biased;

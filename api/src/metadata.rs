@@ -4,6 +4,7 @@ use crate::{
     backend::{Backend, BackendError},
     error::ApiError,
     limits::TIMEOUT_MS,
+    ticket_header::current_ticket,
 };
 use baton_api_types::META_REVISION_HEADER;
 use baton_coordinator::types::topics::{MetaCommand, Metadata};
@@ -23,7 +24,7 @@ pub(crate) async fn change_metadata<B: Backend>(
     command: MetaCommand,
 ) -> Result<Arc<Metadata>, ApiError> {
     let change = async {
-        let revision = node.change_metadata(command).await?;
+        let revision = node.change_metadata(command, current_ticket()).await?;
         loop {
             let image = node.metadata();
             if image.revision >= revision {

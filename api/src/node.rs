@@ -5,6 +5,7 @@ use baton_api_types as api;
 use baton_coordinator::{
     command::{Request, Response},
     routes::Routes,
+    types::change_tickets::{ChangeTicket, TicketOrder},
     types::ids::{GroupId, MemberId, PollId, TopicName},
     types::state::ShardState,
     types::topics::{MetaCommand, MetaError, Metadata},
@@ -50,7 +51,11 @@ impl Backend for Node {
     fn watch_poll(&self, group: &GroupId, member: &MemberId) -> Option<(PollId, OnAbort)> {
         Node::watch_poll(self, group, member)
     }
-    async fn change_metadata(&self, command: MetaCommand) -> Result<u64, BackendError> {
+    async fn change_metadata(
+        &self,
+        command: MetaCommand,
+        ticket: Option<ChangeTicket>,
+    ) -> Result<u64, BackendError> {
         let topic = match &command {
             MetaCommand::DeclareTopic { name, .. }
             | MetaCommand::DeleteTopic { name }
@@ -64,7 +69,10 @@ impl Backend for Node {
                 detail: "the topic belongs to the upstream Kafka cluster: change it there".into(),
             }));
         }
-        Ok(Node::change_metadata(self, command).await?)
+        Ok(Node::change_metadata_with(self, command, ticket).await?)
+    }
+    async fn metadata_ticket(&self, order: TicketOrder) -> Result<ChangeTicket, BackendError> {
+        Ok(Node::metadata_ticket(self, order).await?)
     }
     fn metadata(&self) -> Arc<Metadata> {
         Node::metadata(self)

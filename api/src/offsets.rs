@@ -41,8 +41,17 @@ pub async fn commit<B: Backend>(
         .enumerate()
         .map(|(i, o)| commit_offset(i, o, member.is_some(), !keys.is_empty()))
         .collect::<Result<_, _>>()?;
-    // A member's fencing token already ties its commit to the topic that it was granted.
-    let query = if member.is_some() { MetaQuery::default() } else { query };
+    let query = match &member {
+        // A member's fencing token already ties its commit to the topic that it was granted.
+        Some(_) => MetaQuery::default(),
+        None if !keys.is_empty() => query,
+        // A leader that has not learned of a topic's recreation would store the offsets for the old
+        // topic, and drop them afterwards (`safety.md` 23).
+        None => {
+            let current = node.fresh_metadata().await?.revision;
+            MetaQuery { min_meta_revision: query.min_meta_revision.max(Some(current)) }
+        }
+    };
     let commit = core::Commit { member, offsets };
     let command = match keys.is_empty() {
         true => Command::Commit(commit),

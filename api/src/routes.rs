@@ -12,7 +12,7 @@ use crate::{
     ops, origin,
     readings::{ReadingMetrics, Readings, TakeReadings},
     requests::{HttpRequests, Labels},
-    revocation,
+    revocation, ticket_header,
 };
 use axum::{
     Router,
@@ -150,10 +150,16 @@ async fn respond<B: Backend>(
     origin::check(&request, authenticator.is_some(), || dashboard::node_addresses(node))?;
     let access::Allowed { audit, permit } = access::authorize(authenticator, &mut request)?;
     let handler = async {
-        catch_panic(pin!(next.run(request))).await.unwrap_or_else(|_| {
-            let detail = "the request caused a panic, and its outcome is unknown";
-            ApiError::new(code::INTERNAL, detail).into_response()
-        })
+        let ticket = match ticket_header::ticket_of(node, &request) {
+            Ok(ticket) => ticket,
+            Err(refusal) => return refusal.into_response(),
+        };
+        catch_panic(pin!(ticket_header::scope(ticket, next.run(request)))).await.unwrap_or_else(
+            |_| {
+                let detail = "the request caused a panic, and its outcome is unknown";
+                ApiError::new(code::INTERNAL, detail).into_response()
+            },
+        )
     };
     let response = match permit {
         Some(permit) => revocation::respond_until(handler, move || permit.clone().revoked()).await,

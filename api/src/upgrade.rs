@@ -13,7 +13,7 @@ pub async fn finish<B: Backend>(
     let cluster = node.cluster();
     if let Some(next) = cluster.next_feature_level {
         let level = FeatureLevel(next.level);
-        node.change_metadata(MetaCommand::RaiseFeatureLevel { level }).await?;
+        node.change_metadata(MetaCommand::RaiseFeatureLevel { level }, None).await?;
         return Ok(Json(FinishUpgradeResponse { feature_level: next.level }));
     }
     if cluster.feature_level >= FeatureLevel::NEWEST.0 {

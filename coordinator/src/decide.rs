@@ -132,8 +132,9 @@ pub fn decide_request(
         Command::Pause { for_ms } => admin::pause(draft, group, *for_ms),
         Command::Resume => admin::resume(draft, group),
         Command::Drain(d) => admin::drain(draft, group, d),
-        // A job responds for an existing group, see `shard::decide_command`.
-        Command::Plan(_) | Command::Load { .. } => {
+        // A job responds for an existing group, see `shard::decide_command`. Tickets are issued on
+        // arrival.
+        Command::Plan(_) | Command::Load { .. } | Command::IssueTicket(_) => {
             Err(GroupError::UnknownGroup { group: group.clone() })
         }
         Command::Describe => {

@@ -47,7 +47,7 @@ pub use lapses::SHORT_LAPSE_MS;
 use crate::{
     budget::Budget,
     decide::{Silence, classic::VolatileState, group_silence},
-    types::{config::Limits, ids::*, state::*, topics::Metadata},
+    types::{change_tickets::ChangeTickets, config::Limits, ids::*, state::*, topics::Metadata},
 };
 use fields::EntryId;
 use responses::is_heartbeat;
@@ -81,6 +81,7 @@ impl Shard {
             budget: Budget::UNLIMITED,
             metadata: Arc::<Metadata>::default(),
             leader_state: None,
+            change_tickets: ChangeTickets::default(),
             out: VecDeque::new(),
             stats: ShardStats::default(),
             proposed: None,

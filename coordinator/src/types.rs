@@ -1,3 +1,4 @@
+pub mod change_tickets;
 pub mod classic;
 pub mod config;
 pub mod encoding;

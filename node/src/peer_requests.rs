@@ -5,7 +5,6 @@ use crate::{
     messages::peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
     read_budget::{ReadPurpose, SMALL_READ_MAX},
     replica::queue::Outcome,
-    requests::forward::PeerCallError,
     state::inner::Inner,
 };
 use baton_coordinator::{command::Request, types::encoding::FeatureLevel};
@@ -90,15 +89,10 @@ async fn answer(
             return encode_status(&PeerResponse::Pong(own.clone()), &own);
         }
         PeerRequest::Request(request) => execute(inner, request).await,
-        PeerRequest::Meta(command) => match inner.propose_meta(&command).await {
-            Ok(result) => PeerResponse::Meta(result),
-            Err(PeerCallError::NotExecuted(reason)) => PeerResponse::NotExecuted(reason),
-            Err(PeerCallError::OutcomeUnknown(reason)) => PeerResponse::OutcomeUnknown(reason),
-        },
-        PeerRequest::MetaRevision => match inner.meta_revision().await {
-            Ok(revision) => PeerResponse::Meta(Ok(revision)),
-            Err(reason) => PeerResponse::NotExecuted(reason),
-        },
+        PeerRequest::Meta(_)
+        | PeerRequest::MetaWithTicket(..)
+        | PeerRequest::MetaTicket(_)
+        | PeerRequest::MetaRevision => inner.execute_meta(&request).await,
         PeerRequest::Transfer { shard, to } => {
             PeerResponse::Transferred(inner.transfer_local(shard, to).await)
         }

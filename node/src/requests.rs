@@ -4,4 +4,5 @@ pub mod aborted_polls;
 pub mod forward;
 pub mod gateway_calls;
 pub mod leader;
+mod meta_leader;
 pub mod routing;

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::LinearizerOption;
+use openraft::alias::CommittedLeaderIdOf;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, Fatal, RaftError};
+use openraft::errors::{ClientWriteError, Fatal};
+use openraft::impls::ProgressResponder;
 use tokio::time::Instant;
 
 use crate::api::{CommitNotice, GroupNo, GroupStatus, NodeId, ProposeError};
@@ -145,27 +147,53 @@ impl GroupHandle {
         payload: Vec<u8>,
         notice: CommitNotice,
     ) -> Result<(u64, Vec<u8>), ProposeError> {
-        let refuse = |reason: &str| {
-            Err(ProposeError { leader: None, reason: reason.into(), outcome_unknown: false })
+        self.write(Payload { bytes: payload.into(), notice }, None, || ()).await
+    }
+
+    /// Like [`propose`](GroupHandle::propose), but calls `on_queued` once no later proposal can
+    /// overtake this one. With a `term`, the proposal is refused in every other term.
+    pub async fn propose_in_order(
+        &self,
+        payload: Vec<u8>,
+        term: Option<u64>,
+        on_queued: impl FnOnce(),
+    ) -> Result<(u64, Vec<u8>), ProposeError> {
+        self.write(Payload::new(payload.into()), term, on_queued).await
+    }
+
+    async fn write(
+        &self,
+        payload: Payload,
+        term: Option<u64>,
+        on_queued: impl FnOnce(),
+    ) -> Result<(u64, Vec<u8>), ProposeError> {
+        let failure = |reason: &str, outcome_unknown| ProposeError {
+            leader: None,
+            reason: reason.into(),
+            outcome_unknown,
         };
-        let Some(_admission) = self.shared.store.admit(payload.len()) else {
-            return refuse("the leader's disk is full: free space, then retry");
+        let Some(_admission) = self.shared.store.admit(payload.bytes.len()) else {
+            return Err(failure("the leader's disk is full: free space, then retry", false));
         };
         if self.is_outvoted() {
-            return refuse("the leader's data differs from that of the other nodes: retry");
+            let reason = "the leader's data differs from that of the other nodes: retry";
+            return Err(failure(reason, false));
         }
         self.shared.store.wait_for_log_space().await;
         let _proposing = self.shared.proposals.read().await;
-        match self.shared.raft.client_write(Payload { bytes: payload.into(), notice }).await {
+        let (responder, result) = ProgressResponder::complete_only();
+        let mut write = self.shared.raft.write(payload).responder(responder);
+        if let Some(term) = term {
+            write = write.with_leader(CommittedLeaderIdOf::<TypeConfig>::new(term));
+        }
+        write.await.map_err(|e| failure(&e.to_string(), true))?;
+        on_queued();
+        match result.await.map_err(|_| failure("the Raft group has stopped", true))? {
             Ok(done) => Ok((done.log_id.index + 1, done.data.bytes.to_vec())),
-            Err(e) => Err(ProposeError {
-                leader: e.forward_to_leader().and_then(|f| f.leader_id),
-                reason: e.to_string(),
-                outcome_unknown: !matches!(
-                    e,
-                    RaftError::APIError(ClientWriteError::ForwardToLeader(_))
-                ),
-            }),
+            Err(ClientWriteError::ForwardToLeader(e)) => {
+                Err(ProposeError { leader: e.leader_id, ..failure(&e.to_string(), false) })
+            }
+            Err(e) => Err(failure(&e.to_string(), true)),
         }
     }
 

@@ -428,7 +428,7 @@ async fn send_all(node: Node, group: String, commands: Vec<SentCommand>) -> Resu
     let min_meta_revision = node.metadata().revision;
     for (command, principal) in commands {
         let group = group.as_str().into();
-        let request = Request { group, command, budget_ms: None, min_meta_revision, principal };
+        let request = Request { min_meta_revision, principal, ..Request::new(group, command) };
         send(&node, request).await?;
     }
     Ok(())

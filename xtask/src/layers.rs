@@ -106,7 +106,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     (
         "node",
         &["requests"],
-        &[&["forward"], &["leader"], &["aborted_polls", "gateway_calls", "routing"]],
+        &[&["forward", "meta_leader"], &["leader"], &["aborted_polls", "gateway_calls", "routing"]],
     ),
     (
         "node",
@@ -275,6 +275,7 @@ const CLI_LAYERS: Layers = &[
 const API_LAYERS: Layers = &[
     &["backend", "flush_on_write", "limits", "line", "readings", "stopping"],
     &["error", "node"],
+    &["ticket_header"],
     &["caller", "convert", "identity", "json", "metadata", "outdated", "page", "payload"],
     &["extract", "group_request", "origin", "reader", "revocation"],
     // The handlers.
@@ -293,6 +294,7 @@ const API_LAYERS: Layers = &[
         "nodes",
         "offsets",
         "ops",
+        "tickets",
         "topics",
         "upgrade",
     ],

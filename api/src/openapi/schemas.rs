@@ -34,6 +34,7 @@ fn requests(mut generator: SchemaGenerator) -> Schemas {
     generator.subschema_for::<NodeRequest>();
     generator.subschema_for::<PauseRequest>();
     generator.subschema_for::<PlanRequest>();
+    generator.subschema_for::<TicketRequest>();
     generator.subschema_for::<TopicLayout>();
     generator.subschema_for::<TopicRequest>();
     generator.take_definitions(false)
@@ -66,6 +67,7 @@ fn responses(mut generator: SchemaGenerator) -> Schemas {
     generator.subschema_for::<RebalanceResponse>();
     generator.subschema_for::<RoutesResponse>();
     generator.subschema_for::<SettingList>();
+    generator.subschema_for::<TicketResponse>();
     generator.subschema_for::<TopicStatus>();
     generator.subschema_for::<Whoami>();
     let codes: Vec<&str> = code::TABLE.iter().map(|row| row.code).collect();

@@ -4,7 +4,7 @@ use super::{
     Content::{Empty, Events, Json, JsonLines, Text},
     Operation, PAGE, PREFIX, Type, optional,
 };
-use crate::{backend::Backend, backup, events, lag, metrics, nodes, ops, topics, upgrade};
+use crate::{backend::Backend, backup, events, lag, metrics, nodes, ops, tickets, topics, upgrade};
 use axum::{Extension, routing::on};
 use baton_security::Role::{Admin, Read};
 
@@ -80,6 +80,16 @@ impl<B: Backend> Operation<B> {
                       them rebalance",
             body: Some("TopicLayout"),
             response: Json("TopicLayout"),
+            query: &[],
+        },
+        Operation {
+            method: "post",
+            path: "/v1/tickets",
+            role: Some(Admin),
+            handler: |method, _| on(method, tickets::for_metadata::<B>),
+            summary: "Get a ticket for one attempt to change a topic or a group's settings",
+            body: Some("TicketRequest"),
+            response: Json("TicketResponse"),
             query: &[],
         },
         Operation {

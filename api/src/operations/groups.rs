@@ -4,7 +4,7 @@ use super::{
     Content::{Empty, Json},
     MIN_META_REVISION, Operation, PAGE, PREFIX, Type, optional,
 };
-use crate::{backend::Backend, groups, history, lag, load, member, offsets};
+use crate::{backend::Backend, groups, history, lag, load, member, offsets, tickets};
 use axum::routing::on;
 use baton_security::Role::{Admin, Member, Read};
 
@@ -95,8 +95,8 @@ impl<B: Backend> Operation<B> {
             query: &[optional(
                 "min_meta_revision",
                 Type::Count,
-                "An administrator's commit waits until the leader has this revision of topics and \
-                 settings. Has no effect on a member's commit.",
+                "Not needed: an administrator's commit always waits until the leader has the \
+                 current topics.",
             )],
         },
         Operation {
@@ -116,6 +116,16 @@ impl<B: Backend> Operation<B> {
                      suspended and free.",
                 ),
             ],
+        },
+        Operation {
+            method: "post",
+            path: "/v1/groups/{group}/tickets",
+            role: Some(Member),
+            handler: |method, _| on(method, tickets::for_group::<B>),
+            summary: "Get a ticket for one attempt to change a group, its keys or its offsets",
+            body: Some("TicketRequest"),
+            response: Json("TicketResponse"),
+            query: &[],
         },
         Operation {
             method: "get",

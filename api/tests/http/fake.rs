@@ -5,6 +5,7 @@ use baton_api_types::{ClusterProblem, ClusterView, NodeView, Problem, hex128};
 use baton_coordinator::{
     command::*,
     routes::{Routes, Selection},
+    types::change_tickets::{ChangeTicket, TicketOrder},
     types::encoding::FeatureLevel,
     types::ids::*,
     types::state::*,
@@ -115,8 +116,15 @@ impl Backend for Fake {
     fn watch_poll(&self, _: &GroupId, _: &MemberId) -> Option<(PollId, baton_node::OnAbort)> {
         None
     }
-    async fn change_metadata(&self, command: MetaCommand) -> Result<u64, BackendError> {
+    async fn change_metadata(
+        &self,
+        command: MetaCommand,
+        _: Option<ChangeTicket>,
+    ) -> Result<u64, BackendError> {
         self.0.lock().unwrap().metadata.apply(&command).map_err(BackendError::Meta)
+    }
+    async fn metadata_ticket(&self, _: TicketOrder) -> Result<ChangeTicket, BackendError> {
+        Ok(ChangeTicket { term: 1, number: 2 })
     }
     fn metadata(&self) -> Arc<Metadata> {
         let i = self.0.lock().unwrap();

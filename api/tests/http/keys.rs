@@ -137,7 +137,7 @@ async fn suspensions_are_refused_until_every_node_can_read_them() {
     for (level, code, sent) in
         [(FeatureLevel::V0_3, "UPGRADE_INCOMPLETE", 0), (FeatureLevel::V0_4, "UNAVAILABLE", 3)]
     {
-        fake.change_metadata(MetaCommand::RaiseFeatureLevel { level }).await.unwrap();
+        fake.change_metadata(MetaCommand::RaiseFeatureLevel { level }, None).await.unwrap();
         for (method, path, body) in requests {
             call(at, method, path, body).await.problem(code);
         }

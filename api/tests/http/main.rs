@@ -18,3 +18,4 @@ mod nodes;
 mod openapi;
 mod reads;
 mod streams;
+mod tickets;

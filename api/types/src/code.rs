@@ -136,6 +136,9 @@ codes! {
     WRONG_CLUSTER 409 true
         "The node belongs to a different cluster"
         "Correct the node addresses, or the cluster id in BATON_CLUSTER."
+    TICKET_EXPIRED 428 true
+        "The ticket has expired, or was used or replaced"
+        "Fetch a new ticket, and send the change again. This request changed nothing."
     LIMIT_REACHED 429 false
         "A limit was reached"
         "Stay within the limit named in the response."

@@ -22,6 +22,7 @@ pub mod offsets;
 mod problem;
 pub mod settings;
 pub mod streams;
+pub mod tickets;
 pub mod upcoming;
 
 pub use admin::*;
@@ -37,6 +38,7 @@ pub use member::*;
 pub use offsets::*;
 pub use problem::{InvalidField, OutOfRange, PROBLEM_JSON, Problem};
 pub use streams::{StreamsView, SubtopologyView};
+pub use tickets::*;
 pub use upcoming::*;
 
 use serde::{Deserialize, Deserializer, Serialize};

@@ -13,7 +13,7 @@ use baton_coordinator::{
             ClassicCommand, ClassicHeartbeat, GenerationCommit, JoinGroup, Leaver, SyncGroup,
         },
     },
-    types::{config::Setting, upcoming::Profile},
+    types::{change_tickets::TicketOrder, config::Setting, upcoming::Profile},
 };
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ macro_rules! fields {
 // Unless a comment says otherwise, a skipped field is only stored, shown or passed on.
 fields! {
     // Every request has a group, and `note_command` covers the command.
-    Request: budget_ms min_meta_revision / skip group command principal;
+    Request: budget_ms min_meta_revision change_ticket / skip group command principal;
     Heartbeat: member incarnation epoch predecessor_dead authenticated instance_id rack capacity
         rebalance_timeout_ms subscribed_topics subscribed_regex assignor owned assignment_revision
         wait_ms obeys_taken leaving_ms give_up singleton profile hands_over prepared poll load
@@ -53,6 +53,7 @@ fields! {
     CommitMember: member incarnation commit_seq;
     // Every offset has a partition.
     CommitOffset: token offset / skip partition metadata leader_epoch;
+    TicketOrder: valid_for_ms replaces;
     Drain: members racks draining;
     KeysChange: add remove replaces force dry_run suspend resume restores
         / skip reason suspended_at_ms;
@@ -115,6 +116,7 @@ impl SentFields {
                 self.note_all(&commit.offsets, events);
             }
             Command::Leave(leave) => self.note(leave, events),
+            Command::IssueTicket(order) => self.note(order, events),
             Command::Drain(drain) => self.note(drain, events),
             Command::Keys(KeysCommand::Change(change)) => self.note(change, events),
             Command::ConsumerGroupHeartbeat(heartbeat) => self.note(&**heartbeat, events),

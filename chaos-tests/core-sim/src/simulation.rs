@@ -10,6 +10,7 @@ mod clients;
 mod connections;
 mod events;
 mod faults;
+mod idle_weeks;
 mod keys;
 mod load;
 mod member_faults;
@@ -22,6 +23,7 @@ mod requests;
 mod scenarios;
 mod settled;
 pub mod streams;
+mod ticketed_calls;
 mod upcoming;
 
 use crate::{
@@ -111,6 +113,7 @@ pub struct Simulation {
     admin_rng: Rng,
     /// The same for late writes.
     write_rng: Rng,
+    ticketed_admin: Option<ticketed_calls::TicketedAdmin>,
     event_counts: EventCounts,
     sent_fields: SentFields,
     log: Option<Vec<String>>,
@@ -222,6 +225,7 @@ impl Simulation {
             responses: Monotone::default(),
             admin_rng: Rng(seed ^ 0x7001),
             write_rng: Rng(seed ^ 0x1a7e),
+            ticketed_admin: ticketed_calls::TicketedAdmin::of(seed),
             event_counts: EventCounts::default(),
             sent_fields: SentFields::default(),
             log: keep_log.then(Vec::new),
@@ -354,7 +358,7 @@ impl Simulation {
                 );
                 let (report, result) = self.call_history.check();
                 self.linearizability = report;
-                return result;
+                return result.and_then(|()| self.check_idle_weeks());
             }
         }
     }

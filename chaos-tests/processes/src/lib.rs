@@ -8,7 +8,7 @@ pub mod languages;
 pub mod launcher;
 pub mod namespaces;
 mod nodes;
-mod relay;
+pub mod relay;
 mod sink;
 pub mod slow_link;
 pub mod transfers;

@@ -1,4 +1,4 @@
-//! A TCP proxy between one worker and the nodes, which can cut the worker off.
+//! A TCP proxy between one worker and the nodes. It can cut the worker off, or hold a request back.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub(crate) struct Relay {
+pub struct Relay {
     /// One for each node.
     addresses: Vec<SocketAddr>,
     shared: Shared,
@@ -25,6 +25,16 @@ struct State {
     cut_until: Option<Instant>,
     has_ended: bool,
     member_ids: BTreeSet<String>,
+    hold: Option<Hold>,
+    /// The node and the bytes of the request that is held back.
+    held: Option<(String, Vec<u8>)>,
+}
+
+struct Hold {
+    /// Selects a request by its first line.
+    selects: fn(&str) -> bool,
+    /// Whether all later connections fail.
+    cuts: bool,
 }
 
 impl Shared {
@@ -66,6 +76,26 @@ impl Relay {
         }
     }
 
+    /// Keeps the next selected request that is not a read, and never answers it. With `cuts`, its
+    /// connection closes at once, and all later ones fail.
+    pub fn hold(&self, selects: fn(&str) -> bool, cuts: bool) {
+        self.shared.lock().hold = Some(Hold { selects, cuts });
+    }
+
+    pub fn holds_request(&self) -> bool {
+        self.shared.lock().held.is_some()
+    }
+
+    /// Sends the held request to its node, and returns the status of the response.
+    pub fn deliver_held(&self) -> u16 {
+        let (node, request) = self.shared.lock().held.clone().expect("a request is held");
+        let mut stream = TcpStream::connect(node).expect("the node runs");
+        stream.write_all(&request).expect("the node reads");
+        let mut line = [0; "HTTP/1.1 200".len()];
+        stream.read_exact(&mut line).expect("the node responds");
+        String::from_utf8_lossy(&line["HTTP/1.1 ".len()..]).parse().expect("a status")
+    }
+
     /// The member ids in the requests that have passed.
     pub fn member_ids(&self) -> BTreeSet<String> {
         self.shared.lock().member_ids.clone()
@@ -80,9 +110,9 @@ impl Drop for Relay {
     }
 }
 
-fn serve(worker: &TcpStream, node: &str, shared: &Shared) -> std::io::Result<()> {
+fn serve(worker: &TcpStream, address: &str, shared: &Shared) -> std::io::Result<()> {
     let ports = (worker.local_addr()?.port(), worker.peer_addr()?.port());
-    let node = TcpStream::connect(node)?;
+    let node = TcpStream::connect(address)?;
     let mut state = shared.lock();
     if state.cut_until.is_some_and(|until| Instant::now() < until) {
         return Ok(());
@@ -90,20 +120,47 @@ fn serve(worker: &TcpStream, node: &str, shared: &Shared) -> std::io::Result<()>
     state.open.insert(ports, worker.try_clone()?);
     drop(state);
     thread::scope(|scope| {
-        scope.spawn(|| copy(&node, worker, hide_leader));
-        copy(worker, &node, |bytes| shared.lock().member_ids.extend(member_id(bytes)));
+        scope.spawn(|| {
+            copy(&node, worker, |bytes| {
+                hide_leader(bytes);
+                true
+            })
+        });
+        copy(worker, &node, |bytes| {
+            shared.lock().member_ids.extend(member_id(bytes));
+            !hold_back(worker, address, bytes, shared)
+        });
     });
     shared.lock().open.remove(&ports);
     Ok(())
 }
 
-/// Copies until one side closes, then closes both.
-fn copy(mut from: &TcpStream, mut to: &TcpStream, inspect: impl Fn(&mut [u8])) {
+/// Keeps the request that begins with these bytes, if it is the one to hold. Returns whether it is.
+fn hold_back(mut worker: &TcpStream, node: &str, start: &[u8], shared: &Shared) -> bool {
+    let text = String::from_utf8_lossy(start);
+    let line = text.lines().next().unwrap_or_default();
+    let is_change = line.ends_with(" HTTP/1.1") && !line.starts_with("GET ");
+    let mut state = shared.lock();
+    let Some(hold) = state.hold.take_if(|hold| is_change && (hold.selects)(line)) else {
+        return false;
+    };
+    // A small request arrives in one piece.
+    state.held = Some((node.into(), start.into()));
+    if hold.cuts {
+        state.cut_until = Some(Instant::now() + Duration::from_secs(3_600));
+        state.open.values().for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
+    }
+    drop(state);
+    let _ = worker.read_to_end(&mut Vec::new());
+    true
+}
+
+/// Copies until one side closes or `passes` returns false, then closes both.
+fn copy(mut from: &TcpStream, mut to: &TcpStream, passes: impl Fn(&mut [u8]) -> bool) {
     let _ = to.set_nodelay(true);
     let mut buffer = [0; 16_384];
     while let Ok(n @ 1..) = from.read(&mut buffer) {
-        inspect(&mut buffer[..n]);
-        if to.write_all(&buffer[..n]).is_err() {
+        if !passes(&mut buffer[..n]) || to.write_all(&buffer[..n]).is_err() {
             break;
         }
     }

@@ -173,6 +173,24 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["durable"]),
     },
     SeededBug {
+        number: 251,
+        what: "offsets expire although their group sets no retention",
+        rule: 18,
+        found_by: Core(&["durable"]),
+    },
+    SeededBug {
+        number: 252,
+        what: "a replaced ticket stays valid",
+        rule: 50,
+        found_by: Core(&["linearizable"]),
+    },
+    SeededBug {
+        number: 253,
+        what: "a ticket never expires",
+        rule: 50,
+        found_by: Core(&["linearizable"]),
+    },
+    SeededBug {
         number: 68,
         what: "a request past its timeout_ms is refused and executed",
         rule: 17,

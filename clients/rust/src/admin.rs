@@ -26,7 +26,8 @@ pub(crate) fn read<T: DeserializeOwned>(reply: &Reply) -> Result<T, Error> {
 /// Client for administrative requests.
 #[derive(Clone)]
 pub struct Admin {
-    pub(crate) http: HttpClient,
+    http: HttpClient,
+    restores_keys: bool,
 }
 
 impl Admin {
@@ -40,7 +41,16 @@ impl Admin {
         credentials: &Credentials,
     ) -> Result<Admin, Error> {
         let nodes = nodes.into_iter().map(Into::into).collect();
-        Ok(Admin { http: HttpClient::new(nodes, credentials)? })
+        Ok(Admin::over(HttpClient::new(nodes, credentials)?))
+    }
+    pub(crate) fn over(http: HttpClient) -> Admin {
+        Admin { http, restores_keys: true }
+    }
+    /// Returns a client that adds keys in this way. By default, a key that was removed within the
+    /// last day gets its offset, weight and suspension back. With `false`, it starts fresh.
+    #[must_use]
+    pub fn restore_keys(&self, restore: bool) -> Admin {
+        Admin { restores_keys: restore, ..self.clone() }
     }
 
     /// Sends a request, and retries it if that is safe. Returns the status and the body, which
@@ -94,9 +104,10 @@ impl Admin {
     ) -> Result<KeysChangeResponse, Error> {
         let add = names.into_iter().map(|key| NewKey { key: key.into(), weight }).collect();
         let body = json(&KeysPatch { add, ..KeysPatch::default() })?;
-        self.change_keys(Method::PATCH, keys_path(group), body).await
+        self.change_keys(Method::PATCH, self.change_path(group), body).await
     }
-    /// Removes keys and their offsets. Unknown names are ignored.
+    /// Removes keys. Their offsets are kept for a day, in case they return. Unknown names are
+    /// ignored.
     pub async fn remove_keys<S: Into<String>>(
         &self,
         group: &str,
@@ -104,7 +115,7 @@ impl Admin {
     ) -> Result<KeysChangeResponse, Error> {
         let remove = names.into_iter().map(Into::into).collect();
         let body = json(&KeysPatch { remove, ..KeysPatch::default() })?;
-        self.change_keys(Method::PATCH, keys_path(group), body).await
+        self.change_keys(Method::PATCH, self.change_path(group), body).await
     }
     /// Replaces all keys at once. Without `force` it refuses to remove more than half of them.
     pub async fn replace_keys<S: Into<String>>(
@@ -114,7 +125,8 @@ impl Admin {
         force: bool,
     ) -> Result<KeysChangeResponse, Error> {
         let body = json(&KeysRequest { keys: names.into_iter().map(Into::into).collect() })?;
-        self.change_keys(Method::PUT, format!("{}?force={force}", keys_path(group)), body).await
+        self.change_keys(Method::PUT, format!("{}&force={force}", self.change_path(group)), body)
+            .await
     }
     /// All keys with their owners, ordered by name.
     pub async fn list_keys(&self, group: &str) -> Result<Vec<KeyView>, Error> {
@@ -126,6 +138,10 @@ impl Admin {
             let Some(next) = page.next else { return Ok(keys) };
             path = format!("{}?page={}", keys_path(group), escape(&next));
         }
+    }
+    /// Always states `restore`, because its default is false in Baton 0.8.
+    fn change_path(&self, group: &str) -> String {
+        format!("{}?restore={}", keys_path(group), self.restores_keys)
     }
     async fn change_keys(
         &self,

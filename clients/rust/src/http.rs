@@ -14,6 +14,7 @@ mod replacement;
 mod retry_after;
 #[cfg(madsim)]
 pub mod sim_intercept;
+mod tickets;
 mod token;
 
 pub use download::Download;
@@ -26,7 +27,7 @@ pub(crate) use replacement::Replacement;
 use crate::{credentials::Credentials, error::Error};
 use baton_security::{ClientTls, ClientTlsFiles};
 use bytes::Bytes;
-use failure::{Attempts, Next};
+use failure::{ATTEMPT_TIMEOUT, Attempts, Next};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use http_body_util::Full;
 use hyper::{client::conn::http1::SendRequest, header::HeaderValue};
@@ -37,6 +38,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
+use tickets::Tickets;
 use token::Token;
 use tokio::select;
 
@@ -213,7 +215,8 @@ impl HttpClient {
     ///
     /// A failure of a proxy or of the network leaves it open whether the request was carried out.
     /// It is repeated only if that does no harm; for others the error says that the outcome is
-    /// unknown.
+    /// unknown. Each attempt of an administrative change carries a ticket, so none is accepted
+    /// after the call has returned.
     pub async fn call(
         &self,
         method: Method,
@@ -221,7 +224,15 @@ impl HttpClient {
         body: Option<Vec<u8>>,
         limit: Duration,
     ) -> Result<Reply, Error> {
-        self.retry(Outgoing::new(method, path, body), failure::ATTEMPT_TIMEOUT, limit).await
+        self.call_with_tickets(Outgoing::new(method, path, body), ATTEMPT_TIMEOUT, limit).await
+    }
+    /// As [`call`](Self::call), for a member's commit. Its number orders it, so it needs no ticket.
+    pub(crate) async fn call_as_member(
+        &self,
+        request: Outgoing,
+        limit: Duration,
+    ) -> Result<Reply, Error> {
+        self.retry(request, None, ATTEMPT_TIMEOUT, limit).await
     }
     /// As [`call`](Self::call), for a change of many keys. An attempt has 10 s, and 2 s more for
     /// each MiB of the body. There is time for three.
@@ -232,11 +243,25 @@ impl HttpClient {
         body: Vec<u8>,
     ) -> Result<Reply, Error> {
         let attempt = Duration::from_secs(10 + 2 * (body.len() as u64 >> 20));
-        self.retry(Outgoing::new(method, path, Some(body)), attempt, 3 * attempt).await
+        self.call_with_tickets(Outgoing::new(method, path, Some(body)), attempt, 3 * attempt).await
+    }
+    async fn call_with_tickets(
+        &self,
+        request: Outgoing,
+        attempt_timeout: Duration,
+        limit: Duration,
+    ) -> Result<Reply, Error> {
+        let mut tickets = Tickets::of(&request);
+        let result = self.retry(request, tickets.as_mut(), attempt_timeout, limit).await;
+        if let Some(tickets) = tickets {
+            tickets.settle(self).await;
+        }
+        result
     }
     async fn retry(
         &self,
-        request: Outgoing,
+        mut request: Outgoing,
+        mut tickets: Option<&mut Tickets>,
         attempt_timeout: Duration,
         limit: Duration,
     ) -> Result<Reply, Error> {
@@ -248,12 +273,30 @@ impl HttpClient {
         }
         loop {
             let address = self.target();
-            let result = self.send(&address, &request, attempts.time_limit()).await;
-            self.record_result(&address, &result);
+            let fetched = match &mut tickets {
+                Some(tickets) => {
+                    let timeout = attempts.time_left().min(attempt_timeout);
+                    tickets.replace(self, &address, attempts.time_limit(), timeout).await
+                }
+                None => Ok(()),
+            };
+            let is_sent = fetched.is_ok();
+            let result = match fetched {
+                Ok(()) => {
+                    request.ticket = tickets.as_ref().and_then(|tickets| tickets.current());
+                    let result = self.send(&address, &request, attempts.time_limit()).await;
+                    self.record_result(&address, &result);
+                    if let Some(tickets) = &mut tickets {
+                        tickets.note_attempt(&result);
+                    }
+                    result
+                }
+                Err(without_ticket) => without_ticket,
+            };
             if attempts.token_retries == 0 && result.as_ref().is_ok_and(|r| r.status == 401) {
                 self.selector().is_rejected = true;
             }
-            match attempts.next(&address, result)? {
+            match attempts.next(&address, result, is_sent)? {
                 Next::Done(reply) => return Ok(reply),
                 Next::RetryAfter(pause) => tokio::time::sleep(pause).await,
             }

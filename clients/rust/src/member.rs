@@ -270,8 +270,10 @@ impl Member {
     ) -> Result<KeysChangeResponse, Error> {
         self.admin().remove_keys(&self.context.group, names).await
     }
-    fn admin(&self) -> Admin {
-        Admin { http: self.context.offsets.http.clone() }
+    /// A client with the member's addresses and credentials, for example for
+    /// [`restore_keys`](Admin::restore_keys).
+    pub fn admin(&self) -> Admin {
+        Admin::over(self.context.offsets.http.clone())
     }
     /// The guards of all partitions that the member currently owns; see [`guard`](Self::guard).
     pub fn assignment(&self) -> Vec<Guard> {

@@ -3,7 +3,7 @@
 use crate::{
     admin::{json, read},
     error::Error,
-    http::{HttpClient, escape},
+    http::{HttpClient, Outgoing, escape},
     partition::Partition,
 };
 use baton_api_types::{
@@ -85,7 +85,8 @@ impl Offsets {
             offsets: offsets.collect(),
         };
         let path = format!("/v1/groups/{}/offsets", escape(&self.group));
-        let reply = self.http.call(Method::PUT, &path, Some(json(&request)?), limit).await?;
+        let request = Outgoing::new(Method::PUT, &path, Some(json(&request)?));
+        let reply = self.http.call_as_member(request, limit).await?;
         Ok(read::<CommitResponse>(&reply)?.results)
     }
 

@@ -73,7 +73,7 @@ where
 impl Admin {
     /// A client configured from the environment, like [`Member::from_env`].
     pub fn from_env() -> Result<Admin, Error> {
-        Ok(Admin { http: Member::from_env("").settings.http()? })
+        Ok(Admin::over(Member::from_env("").settings.http()?))
     }
 }
 

@@ -27,7 +27,7 @@ impl Command {
     fn class(&self) -> Class {
         use {ClassicCommand as C, Command::*, KeysCommand as K};
         match self {
-            Describe | FetchOffsets { .. } | History { .. } => Class::Lookup,
+            Describe | FetchOffsets { .. } | History { .. } | IssueTicket(_) => Class::Lookup,
             Keys(K::List { .. } | K::ListRemoved { .. } | K::FetchOffset { .. }) => Class::Lookup,
             KafkaFetch(_) | DescribeStreams | Load { .. } | Plan(_) => Class::Query,
             Heartbeat(h) => Class::Heartbeat { joins: h.epoch == 0 },

@@ -120,6 +120,8 @@ pub enum GroupError {
     TooManyKeysRemoved { removed: u64, count: u64 },
     #[error("the process may still be running: {reason}; nothing was changed")]
     MayBeAlive { reason: String, remaining_ms: u64 },
+    #[error("the ticket has expired, or was used or replaced: nothing was changed")]
+    TicketExpired,
 }
 
 /// The `limit` of `LimitReached` when the state budget is used up. Its `max` is in bytes.
@@ -140,6 +142,7 @@ impl GroupError {
                     | Self::Loading { .. }
                     | Self::RebalancingPaused { .. }
                     | Self::UpgradeIncomplete
+                    | Self::TicketExpired
                     | Self::Unavailable { .. }
             )
     }

@@ -75,6 +75,7 @@ impl GroupError {
             GroupError::LimitReached { .. } if self.is_over_budget() => COORDINATOR_NOT_AVAILABLE,
             GroupError::Invalid { .. }
             | GroupError::StaleLeave
+            | GroupError::TicketExpired
             | GroupError::MayBeAlive { .. }
             | GroupError::LimitReached { .. }
             | GroupError::EmptyGroup { .. }

@@ -5,7 +5,8 @@ use super::{
     streams::StreamsHeartbeat, wire::StreamsPart,
 };
 use crate::types::{
-    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4},
+    change_tickets::{ChangeTicket, TicketOrder},
+    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4, since_v0_9},
     ids::*,
     load::LoadReport,
     shared::Shared,
@@ -29,12 +30,22 @@ pub struct Request {
     /// The authenticated principal of an administrator's request, which the history names.
     #[serde(default, with = "since_level_2", skip_serializing_if = "Option::is_none")]
     pub principal: Option<String>,
+    /// The request is refused unless the leader still has this ticket (`safety.md` 50).
+    #[serde(default, with = "since_v0_9", skip_serializing_if = "Option::is_none")]
+    pub change_ticket: Option<ChangeTicket>,
 }
 
 impl Request {
     /// A request without a time limit, which any metadata can answer.
     pub fn new(group: GroupId, command: Command) -> Self {
-        Self { group, command, budget_ms: None, min_meta_revision: 0, principal: None }
+        Self {
+            group,
+            command,
+            budget_ms: None,
+            min_meta_revision: 0,
+            principal: None,
+            change_ticket: None,
+        }
     }
 }
 
@@ -104,6 +115,9 @@ pub enum Command {
     /// An administrator states that this process has exited, which frees its partitions and holds
     /// at once. From feature level 8 on.
     DeclareDead { member: MemberId, incarnation: Incarnation },
+    /// Returns a ticket for one change of the group, which need not exist. From feature level 10
+    /// on.
+    IssueTicket(TicketOrder),
     /// Kafka's StreamsGroupHeartbeat (KIP-1071): a member joins, sends a heartbeat or leaves.
     #[serde(skip)]
     StreamsHeartbeat(Box<StreamsHeartbeat>),

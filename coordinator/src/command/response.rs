@@ -12,6 +12,7 @@ use super::{
     streams::{StreamsGroupView, StreamsStatus, StreamsView},
 };
 use crate::types::{
+    change_tickets::ChangeTicket,
     classic::ClassicGroup,
     encoding::{is_zero, since_level_2, since_v0_2, since_v0_3, since_v0_4, since_v0_6},
     history::HistoryRecord,
@@ -74,6 +75,7 @@ pub enum Response {
     RemovedKeys(Vec<RemovedKeyView>),
     /// As `History`, but older records that were requested may be gone. From feature level 7 on.
     TruncatedHistory(Vec<HistoryRecord>),
+    TicketIssued(ChangeTicket),
     #[serde(skip)]
     StreamsGroup(Box<StreamsGroupView>),
 }

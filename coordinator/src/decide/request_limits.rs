@@ -92,6 +92,7 @@ pub fn check_request(group: &GroupId, command: &Command, limits: &Limits) -> Che
         | Command::Describe
         | Command::DescribeStreams
         | Command::InheritEpoch { .. }
+        | Command::IssueTicket(_)
         | Command::History { .. } => Ok(()),
     }
 }

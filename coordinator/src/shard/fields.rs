@@ -8,7 +8,7 @@ use crate::{
     budget::Budget,
     records::*,
     replay::HistoryChange,
-    types::{config::Limits, ids::*, state::*, topics::Metadata},
+    types::{change_tickets::ChangeTickets, config::Limits, ids::*, state::*, topics::Metadata},
 };
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -43,6 +43,8 @@ pub struct Shard {
     pub(super) metadata: Arc<Metadata>,
     /// Set while this node leads the shard.
     pub(super) leader_state: Option<LeaderState>,
+    /// Empty unless this node leads the shard.
+    pub(super) change_tickets: ChangeTickets,
     pub(super) out: VecDeque<Action>,
     pub(super) stats: ShardStats,
     /// The last entry that this node has proposed, until it is replayed here. A leader that has

@@ -111,6 +111,7 @@ impl Shard {
     /// committed.
     pub fn step_down(&mut self) {
         let Some(l) = self.leader_state.take() else { return };
+        self.change_tickets.clear();
         // Responses that were not polled yet belong to the old term and must not be sent.
         let ready = std::mem::take(&mut self.out)
             .into_iter()
@@ -164,6 +165,16 @@ impl Shard {
         if have < request.min_meta_revision {
             let loading = GroupError::Loading { have, need: request.min_meta_revision };
             return reply(&mut self.out, Some(ticket), Err(loading));
+        }
+        // A ticket is used up in the step that queues its change, so a change that arrives after
+        // the ticket's replacement is also decided after it (`safety.md` 50).
+        let (tickets, group) = (&mut self.change_tickets, Some(&request.group));
+        if let Command::IssueTicket(order) = request.command {
+            let issued = tickets.issue(l.term, group, order, now.mono_ms);
+            return reply(&mut self.out, Some(ticket), Ok(Response::TicketIssued(issued)));
+        }
+        if request.change_ticket.is_some_and(|used| !tickets.redeem(used, group, now.mono_ms)) {
+            return reply(&mut self.out, Some(ticket), Err(GroupError::TicketExpired));
         }
         if self.metadata.feature_level >= FeatureLevel::V0_4 {
             health::note_report(l, &self.state, &request, now);

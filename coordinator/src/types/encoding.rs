@@ -31,8 +31,10 @@ impl FeatureLevel {
     pub const V0_6: FeatureLevel = FeatureLevel(8);
     /// The level of Baton 0.8. It changes no format, but the rules that place shards on nodes.
     pub const V0_8: FeatureLevel = FeatureLevel(9);
+    /// The level of Baton 0.9. Leaders issue tickets for administrative changes.
+    pub const V0_9: FeatureLevel = FeatureLevel(10);
     /// The newest level that this version supports.
-    pub const NEWEST: FeatureLevel = Self::V0_8;
+    pub const NEWEST: FeatureLevel = Self::V0_9;
 
     /// Whether this version reads and writes the level.
     pub fn is_supported(self) -> bool {
@@ -181,6 +183,11 @@ fields_since!(
     /// Like [`since_v0_2`], for a field that levels before 8 do not have.
     since_v0_6,
     FeatureLevel::V0_6
+);
+fields_since!(
+    /// Like [`since_v0_2`], for a field that levels before 10 do not have.
+    since_v0_9,
+    FeatureLevel::V0_9
 );
 
 /// For `skip_serializing_if`.

@@ -180,6 +180,8 @@ pub enum MetaError {
     OtherDirectory { node: u64 },
     #[error("the cluster already exists")]
     ClusterExists,
+    #[error("the ticket has expired, or was used or replaced: nothing was changed")]
+    TicketExpired,
 }
 
 /// Maximum number of topics in a cluster.
@@ -420,11 +422,15 @@ impl Metadata {
     }
 
     /// The settings as they apply, and as operators see them. The disconnect timeout applies only
-    /// where it is set, whatever default the stored formats have (`safety.md` 37).
+    /// where it is set, whatever default the stored formats have (`safety.md` 37). So does the
+    /// retention of offsets: without one, operators see the longest.
     pub fn effective_config(&self, group: &GroupId) -> GroupConfig {
         let mut config = self.config_of(group);
         if !self.sets(group, Setting::DisconnectTimeout) {
             config.disconnect_timeout.0 = 0;
+        }
+        if !self.sets(group, Setting::OffsetsRetention) {
+            config.offsets_retention_minutes = *Setting::OffsetsRetention.range().end();
         }
         config
     }

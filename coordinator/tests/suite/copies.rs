@@ -4,8 +4,7 @@ use crate::common::*;
 
 /// Sends a request that may be decided within `budget_ms`.
 fn send(w: &mut ShardHarness, ticket: u64, command: Command, budget_ms: Option<u64>) {
-    let request =
-        Request { group: "g".into(), command, budget_ms, min_meta_revision: 0, principal: None };
+    let request = Request { budget_ms, ..Request::new("g".into(), command) };
     w.shard.handle(Ticket(ticket), request, w.now);
     w.run();
 }

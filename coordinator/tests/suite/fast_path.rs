@@ -9,7 +9,7 @@ fn kafka_request(h: ConsumerHeartbeat) -> Request {
     to_group(Command::ConsumerGroupHeartbeat(Box::new(h)))
 }
 fn to_group(command: Command) -> Request {
-    Request { group: "g".into(), command, budget_ms: None, min_meta_revision: 0, principal: None }
+    Request::new("g".into(), command)
 }
 fn fast_path(w: &mut ShardHarness, r: &Request) -> Option<Response> {
     w.shard.try_fast_heartbeat(r, w.now)

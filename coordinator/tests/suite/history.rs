@@ -131,7 +131,7 @@ fn history_names_the_administrator() {
     ] {
         let principal = Some("alice".into());
         let group = "g".into();
-        let request = Request { group, command, budget_ms: None, min_meta_revision: 0, principal };
+        let request = Request { principal, ..Request::new(group, command) };
         w.shard.handle(Ticket(ticket), request, w.now);
         w.run();
         let cause = format!("administrator alice {action}");

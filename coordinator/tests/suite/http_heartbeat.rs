@@ -177,6 +177,7 @@ fn invalid_request_is_rejected_with_the_name_of_its_field() {
         budget_ms: Some(5),
         min_meta_revision: 0,
         principal: None,
+        change_ticket: None,
     };
     w.shard.handle(Ticket(77), late, w.now);
     w.now.mono_ms += 10;

@@ -6,6 +6,7 @@ mod assignors;
 mod blame;
 mod budget;
 mod bursts;
+mod change_tickets;
 mod classic;
 mod common;
 mod connections;

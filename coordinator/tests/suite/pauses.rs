@@ -110,6 +110,7 @@ fn heartbeats_take_the_fast_path_at_the_normal_interval() {
         budget_ms: None,
         min_meta_revision: 0,
         principal: None,
+        change_ticket: None,
     };
     assert!(w.shard.try_fast_heartbeat(&request, w.now).is_some());
 }

@@ -77,6 +77,7 @@ fn invalid_record_quarantines_only_its_group() {
             budget_ms: None,
             min_meta_revision: 0,
             principal: None,
+            change_ticket: None,
         },
         w.now,
     );

@@ -83,6 +83,7 @@ fn late_timer_loop_extends_deadlines_by_its_delay() {
             budget_ms: None,
             min_meta_revision: 0,
             principal: None,
+            change_ticket: None,
         },
         w.now,
     );

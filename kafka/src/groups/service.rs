@@ -278,7 +278,7 @@ pub(super) fn shortened(name: &str) -> String {
 }
 
 pub(super) fn request(group: GroupId, command: Command) -> Request {
-    Request { group, command, budget_ms: None, min_meta_revision: 0, principal: None }
+    Request::new(group, command)
 }
 
 /// Kafka's code for a failed request. If no leader has answered, clients look for the coordinator

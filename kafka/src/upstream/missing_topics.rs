@@ -67,6 +67,7 @@ async fn missing_topics(node: &Node, group: &GroupId) -> BTreeSet<TopicName> {
         budget_ms: None,
         min_meta_revision: 0,
         principal: None,
+        change_ticket: None,
     };
     match node.request(request, REQUEST_TIMEOUT).await {
         Ok(Response::Group(view)) => view.missing_topics,

@@ -8,6 +8,7 @@ use baton_coordinator::{
     command::{AbortedPoll, GroupError, Request, Response},
     routes::Routes,
     types::{
+        change_tickets::{ChangeTicket, TicketOrder},
         encoding::{self, FeatureLevel},
         ids::Term,
         topics::{MetaCommand, MetaError},
@@ -66,6 +67,9 @@ pub enum PeerRequest {
     Routes(RoutesQuery),
     /// From feature level 5 on.
     PollAborted(AbortedPoll),
+    /// Asks for a ticket for `MetaWithTicket`. Both from feature level 10 on.
+    MetaTicket(TicketOrder),
+    MetaWithTicket(MetaCommand, ChangeTicket),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -88,6 +92,7 @@ pub enum PeerResponse {
     Noted,
     /// The caller has asked for routes only if they are small.
     TooLarge,
+    Ticket(ChangeTicket),
 }
 
 /// Encodes a message. At feature level 1, no level precedes it.

@@ -112,10 +112,12 @@ fn is_read(request: &PeerRequest) -> bool {
 }
 
 fn delivery_of(request: &PeerRequest) -> Delivery {
-    use PeerRequest::{CancelDrain, ChangeNodes, Drain, Meta, Request};
+    use PeerRequest::{CancelDrain, ChangeNodes, Drain, Meta, MetaWithTicket, Request};
     match request {
         Request(request) if request.command.is_administrative_change() => Delivery::WhileAwaited,
-        Meta(_) | ChangeNodes(_) | Drain | CancelDrain => Delivery::WhileAwaited,
+        Meta(_) | MetaWithTicket(..) | ChangeNodes(_) | Drain | CancelDrain => {
+            Delivery::WhileAwaited
+        }
         _ if is_in_large_read() => Delivery::Bulk,
         _ => Delivery::Normal,
     }

@@ -6,13 +6,12 @@
 use crate::{
     errors::RequestError,
     locks::lock,
-    raft_group::{META, RaftGroup},
+    raft_group::RaftGroup,
     replica::{
         history::{Selected, Selection},
         queue::{DecidedOutcome, Outcome, ShardMessage, ShardRequest},
-        state_machine::{LeaseCheck, decode_meta_reply, encode_meta},
+        state_machine::LeaseCheck,
     },
-    requests::forward::PeerCallError,
     state::inner::Inner,
 };
 use baton_coordinator::{
@@ -21,7 +20,6 @@ use baton_coordinator::{
     types::{
         encoding::FeatureLevel,
         ids::{GroupId, MemberId, Millis, Term},
-        topics::{MetaCommand, MetaError},
     },
 };
 use baton_raft::NodeId;
@@ -247,44 +245,6 @@ impl Inner {
         let raft = &self.config.raft;
         let valid_for = reduce_by_drift(raft.election_max_ms).saturating_sub(raft.lease_age_ms);
         certainly_within(valid_for, began, now)
-    }
-
-    /// Proposes a metadata change as the leader. Returns the committed result, which can be
-    /// a refusal.
-    pub async fn propose_meta(
-        &self,
-        command: &MetaCommand,
-    ) -> Result<Result<u64, MetaError>, PeerCallError> {
-        let group = self
-            .group(META)
-            .ok_or_else(|| PeerCallError::NotExecuted("this node is starting".into()))?;
-        if group.no_quorum_has_space() {
-            // Final, so that the caller gets the reason now.
-            let reason = format!("{}. Nothing was changed", group.describe_full_disks());
-            return Err(PeerCallError::OutcomeUnknown(reason));
-        }
-        let image = self.meta.image();
-        if let Err(refusal) = image.check_level(command).and(self.budget.check_metadata(command)) {
-            return Ok(Err(refusal));
-        }
-        let payload = encode_meta(image.feature_level, command);
-        match tokio::time::timeout(Duration::from_secs(4), group.propose(payload)).await {
-            Ok(Ok((_, reply))) => decode_meta_reply(&reply).map_err(PeerCallError::OutcomeUnknown),
-            Ok(Err(e)) if e.outcome_unknown => Err(PeerCallError::OutcomeUnknown(e.to_string())),
-            Ok(Err(e)) => Err(PeerCallError::NotExecuted(e.to_string())),
-            Err(_) => Err(PeerCallError::OutcomeUnknown("the metadata change timed out".into())),
-        }
-    }
-
-    /// The newest committed revision of the metadata at a moment after this call. Only the leader
-    /// of the meta group knows it.
-    pub async fn meta_revision(&self) -> Result<u64, String> {
-        let group = self.group(META).ok_or("this node is starting")?;
-        match tokio::time::timeout(Duration::from_secs(1), group.barrier()).await {
-            Ok(Ok(_)) => Ok(self.meta.image().revision),
-            Ok(Err(e)) => Err(e.to_string()),
-            Err(_) => Err("a majority of the nodes did not respond in time".into()),
-        }
     }
 
     /// Transfers the leadership of a shard from this node to `to`.

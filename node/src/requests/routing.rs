@@ -20,6 +20,7 @@ use crate::{
 use baton_coordinator::{
     command::{Command, GroupError, Request, Response},
     types::{
+        change_tickets::{ChangeTicket, TicketOrder},
         encoding::FeatureLevel,
         ids::Millis,
         topics::{MetaCommand, Metadata},
@@ -156,57 +157,56 @@ impl Inner {
         }
     }
 
-    /// Sends `call` to the leader of the meta group, which may be this node. Returns a revision of
-    /// the metadata.
+    /// Sends `call` to the leader of the meta group, and returns a revision of the metadata.
     pub async fn call_meta_leader(&self, call: PeerRequest) -> Result<u64, MetaRequestError> {
+        let revision = |response| match response {
+            PeerResponse::Meta(result) => Some(result),
+            _ => None,
+        };
+        Ok(self.route_to_meta_leader(&call, revision).await??)
+    }
+
+    /// Sends `call` to the leader of the meta group, which may be this node. `expected` takes the
+    /// result from the response.
+    async fn route_to_meta_leader<T>(
+        &self,
+        call: &PeerRequest,
+        expected: impl Fn(PeerResponse) -> Option<T>,
+    ) -> Result<T, MetaRequestError> {
         self.check_metadata_in_use()?;
         let retry_until = self.now() + 2 * RETRY_MS;
         loop {
-            if matches!(call, PeerRequest::Meta(_)) {
+            if matches!(call, PeerRequest::Meta(_) | PeerRequest::MetaWithTicket(..)) {
                 require_connected_client()?;
             }
             let leader = self.leader(META);
-            let mut silent = None;
-            let outcome = match (leader, &call) {
-                (Some(n), PeerRequest::Meta(command)) if n == self.config.node => {
-                    self.propose_meta(command).await
-                }
-                (Some(n), _) if n == self.config.node => {
-                    self.meta_revision().await.map(Ok).map_err(PeerCallError::NotExecuted)
-                }
-                (Some(n), call) => {
-                    match forward::exchange(self, n, call, Duration::from_secs(5)).await {
-                        Ok(PeerResponse::Meta(result)) => Ok(result),
-                        Ok(PeerResponse::NotExecuted(why)) => Err(PeerCallError::NotExecuted(why)),
-                        Ok(PeerResponse::OutcomeUnknown(why)) => {
-                            Err(PeerCallError::OutcomeUnknown(why))
-                        }
-                        Ok(_) => {
-                            Err(PeerCallError::OutcomeUnknown(forward::unexpected_response(n)))
-                        }
-                        Err(e) => {
-                            silent = Some(n);
-                            Err(e)
-                        }
-                    }
-                }
-                (None, _) => {
-                    Err(PeerCallError::NotExecuted("the meta group has no known leader".into()))
-                }
+            let exchanged = match leader {
+                Some(n) if n == self.config.node => Ok(self.execute_meta(call).await),
+                Some(n) => forward::exchange(self, n, call, Duration::from_secs(5)).await,
+                None => Ok(PeerResponse::NotExecuted("the meta group has no known leader".into())),
             };
-            match outcome {
-                Ok(result) => return Ok(result?),
-                Err(PeerCallError::NotExecuted(_)) if self.now() < retry_until => {
-                    client_load::meta_pause().await
+            let silent = leader.filter(|_| exchanged.is_err());
+            let reason = match exchanged {
+                Ok(PeerResponse::NotExecuted(_)) | Err(PeerCallError::NotExecuted(_))
+                    if self.now() < retry_until =>
+                {
+                    client_load::meta_pause().await;
+                    continue;
                 }
-                Err(PeerCallError::NotExecuted(reason) | PeerCallError::OutcomeUnknown(reason)) => {
-                    return Err(MetaRequestError::Unavailable {
-                        reason,
-                        leader_http: self.leader_to_retry(META, silent),
-                        retry_after_ms: meta_retry_after_ms(),
-                    });
+                Ok(PeerResponse::NotExecuted(reason) | PeerResponse::OutcomeUnknown(reason))
+                | Err(PeerCallError::NotExecuted(reason) | PeerCallError::OutcomeUnknown(reason)) => {
+                    reason
                 }
-            }
+                Ok(response) => match expected(response) {
+                    Some(result) => return Ok(result),
+                    None => forward::unexpected_response(leader.unwrap_or_default()),
+                },
+            };
+            return Err(MetaRequestError::Unavailable {
+                reason,
+                leader_http: self.leader_to_retry(META, silent),
+                retry_after_ms: meta_retry_after_ms(),
+            });
         }
     }
 
@@ -281,11 +281,38 @@ impl Node {
         &self,
         command: MetaCommand,
     ) -> BoxFuture<'_, Result<u64, MetaRequestError>> {
+        self.change_metadata_with(command, None)
+    }
+
+    /// Like [`change_metadata`](Node::change_metadata), but only if the ticket is still valid.
+    pub fn change_metadata_with(
+        &self,
+        command: MetaCommand,
+        ticket: Option<ChangeTicket>,
+    ) -> BoxFuture<'_, Result<u64, MetaRequestError>> {
         Box::pin(async move {
             wait_for_first_level(&self.0, &command).await;
-            let revision = self.0.call_meta_leader(PeerRequest::Meta(command)).await?;
+            let call = match ticket {
+                Some(ticket) => PeerRequest::MetaWithTicket(command, ticket),
+                None => PeerRequest::Meta(command),
+            };
+            let revision = self.0.call_meta_leader(call).await?;
             self.0.metadata_at(revision).await?;
             Ok(revision)
+        })
+    }
+
+    /// Fetches a ticket for one change of the metadata (`safety.md` 50).
+    pub fn metadata_ticket(
+        &self,
+        order: TicketOrder,
+    ) -> BoxFuture<'_, Result<ChangeTicket, MetaRequestError>> {
+        let ticket = |response| match response {
+            PeerResponse::Ticket(ticket) => Some(ticket),
+            _ => None,
+        };
+        Box::pin(async move {
+            self.0.route_to_meta_leader(&PeerRequest::MetaTicket(order), ticket).await
         })
     }
 }

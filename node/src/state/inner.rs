@@ -23,6 +23,7 @@ use baton_coordinator::{
     decide::Silence,
     shard::shard_of,
     types::{
+        change_tickets::ChangeTickets,
         ids::{GroupId, Millis},
         shared_map::SharedMap,
         state::Group,
@@ -82,6 +83,8 @@ pub struct Inner {
     /// Set once, while the node starts.
     pub raft: OnceLock<RaftNode>,
     pub meta: Arc<SharedMetadata>,
+    /// The tickets that this node has issued as the leader of the meta group.
+    pub meta_tickets: tokio::sync::Mutex<ChangeTickets>,
     pub shards: Vec<Arc<SharedShard>>,
     pub peers: Mutex<BTreeMap<NodeId, PeerStatus>>,
     /// The Raft groups of this node run.
@@ -140,6 +143,7 @@ impl Inner {
             troubled_groups: Mutex::default(),
             budget: NodeBudget::new(config.state_budget, meta.clone(), shards.clone()),
             meta,
+            meta_tickets: tokio::sync::Mutex::default(),
             shards,
             peers: Mutex::default(),
             formed: AtomicBool::new(false),

@@ -173,7 +173,7 @@ pub fn reserve_peers(n: u64) -> BTreeMap<u64, String> {
 }
 
 pub fn request(group: &str, command: Command) -> Request {
-    Request { group: group.into(), command, budget_ms: None, min_meta_revision: 0, principal: None }
+    Request::new(group.into(), command)
 }
 
 /// Sends one request to the group "g".

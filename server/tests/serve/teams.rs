@@ -4,15 +4,27 @@ use super::*;
 
 /// Each command of the team, and a part of its output. The audit log gets the third text.
 const STEPS: &[(&str, &str, &str)] = &[
-    ("offsets reset shop-1 --key acme --to 4711 --yes", "4711", "set offsets of group shop-1"),
-    ("keys remove shop-1 acme", "keys add --restore shop-1 acme", "shop-1: removed acme"),
+    (
+        "offsets reset shop-1 --key acme --to 4711 --metadata page-7 --yes",
+        "4711",
+        "set offsets of group shop-1",
+    ),
+    ("keys remove shop-1 acme", "keys add shop-1 acme", "shop-1: removed acme"),
     ("keys list shop-1 --removed", "4711", ""),
-    ("keys set shop-1 both --dry-run", "would bring back 1 key: acme (offset 4711, weight 3)", ""),
-    ("keys set shop-1 both --restore", "restored 1 key: acme", "restored acme"),
-    ("keys describe shop-1 acme", "4711", ""),
+    ("keys set shop-1 both --dry-run --restore=false", "would discard the state of 1 key", ""),
+    ("keys set shop-1 both --dry-run", "would restore 1 key: acme (offset 4711, weight 3)", ""),
+    ("keys set shop-1 both", "restored 1 key: acme", "restored acme"),
+    ("keys describe shop-1 acme", "Offset         4711\nMetadata       page-7", ""),
+    ("offsets list shop-1", "page-7", ""),
+    ("offsets reset shop-1 --key acme --to 4711 --yes", "DISCARDED-METADATA", ""),
+    ("group config shop-1 --set offsets.retention.minutes=60", "60", "PATCH /v1/groups/shop-1"),
     ("keys suspend shop-1 acme", "suspended 1 key", "suspended acme"),
     ("keys set shop-1 none --force", "removed 2 keys", "removed Acme-2"),
-    ("keys add shop-1 acme", "4711, weight 3, suspended", "added without restoring acme"),
+    (
+        "keys add shop-1 acme --restore=false",
+        "4711, weight 3, suspended",
+        "added without restoring acme",
+    ),
     ("keys add shop-1 Acme-2 --restore", "(no offset, weight 3)", "restored Acme-2"),
     ("keys list shop-1 --removed", "no removed keys", ""),
     ("offsets delete shop-1 --key acme --yes", "", "DELETE /v1/groups/shop-1/offsets?key=acme"),
@@ -52,6 +64,13 @@ fn a_team_administers_only_its_own_groups_and_every_deletion_is_audited() {
     assert_eq!(search(&root, "ACME"), json!({"items": [other, exact], "more": true}));
     assert_eq!(search(&ann, "ACME"), json!({"items": [exact, longer], "more": false}));
     assert_eq!(search(&ann, "e-"), json!({"items": [longer], "more": false}));
+
+    // The team's settings need tickets from the meta group.
+    let credentials = Credentials { ca: None, token: Some(ann.clone()) };
+    let team = HttpClient::new(vec![http.clone()], &credentials).unwrap();
+    let order = br#"{"valid_for_ms": 1}"#.to_vec();
+    let fetch = team.call(Method::POST, "/v1/tickets", Some(order), PATIENCE);
+    tokio::runtime::Runtime::new().unwrap().block_on(fetch).unwrap();
 
     fs::write(dir.path("both"), "acme\nAcme-2\n").unwrap();
     fs::write(dir.path("none"), "").unwrap();

@@ -33,6 +33,7 @@ const VARIABLE: &[(&str, &str)] = &[
     ("since_heartbeat_ms", "20"),
     ("state_budget", r#"{"total_bytes": 1073741824, "used_bytes": 3037}"#),
     ("term", "1"),
+    ("ticket", r#""00000000000000010000000000000001""#),
     ("topic_id", r#""f7478ea25782185af4657b5cb0bc9dd2""#),
     ("uptime_ms", "60000"),
     ("version", concat!('"', env!("CARGO_PKG_VERSION"), '"')),

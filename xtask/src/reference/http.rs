@@ -49,6 +49,7 @@ A failed request returns a [`Problem`](#problem) with a machine-readable `code`.
 | `x-baton-cluster` | The cluster id. Send it in a request, and any other cluster rejects the request. |
 | `x-baton-meta-revision` | In the response to a change of topics or settings, and to `GET /v1/topics/{topic}`: the revision to pass as `min_meta_revision`. |
 | `x-baton-outdated` | In a response: `true` if the node has no quorum, and has read from its own replica. See [Reads that can lag](protocol.md#reads-that-can-lag). |
+| `x-baton-ticket` | In an administrative change: its [ticket](protocol.md#tickets). |
 | `Retry-After` | In an error response: the seconds to wait before retrying. |
 ";
 
@@ -57,6 +58,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Members", &["members"]),
     ("Keys and routes", &["keys", "routes"]),
     ("Offsets and lag", &["offsets", "lag"]),
+    ("Tickets", &["tickets"]),
     ("Groups", &["groups"]),
     ("Topics", &["topics"]),
     ("Cluster", &["v1"]),

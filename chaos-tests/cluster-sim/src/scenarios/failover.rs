@@ -367,6 +367,7 @@ pub async fn send_heartbeats(
             budget_ms: Some(300),
             min_meta_revision: 0,
             principal: None,
+            change_ticket: None,
         };
         match node.request(request, Duration::from_millis(300)).await {
             Ok(Response::Heartbeat(v)) => {

@@ -147,6 +147,7 @@ async fn commit_ballast(cluster: &Cluster, bytes: usize) -> bool {
         budget_ms: None,
         min_meta_revision: 0,
         principal: None,
+        change_ticket: None,
     };
     let sent = host.spawn(async move { node.request(request, Duration::from_millis(500)).await });
     matches!(sent.await, Ok(Ok(Response::Committed(_))))

@@ -153,6 +153,9 @@ impl Simulation {
             let Some(entry) = &self.replicas.log[index - 1] else { continue };
             let before = (self.client_checker.upgrades, self.client_checker.downgrades);
             self.client_checker.check_entry(self.now, entry, &self.clients)?;
+            if let Some(admin) = &mut self.ticketed_admin {
+                admin.check_entry(entry)?;
+            }
             if self.client_checker.upgrades > before.0 {
                 self.event_counts.hit("classic group became a consumer group");
             }

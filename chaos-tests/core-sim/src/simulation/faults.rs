@@ -10,6 +10,7 @@ impl Simulation {
         self.client_faults();
         self.admin_faults();
         self.offset_calls();
+        self.ticketed_calls();
         self.change_keys();
         self.upcoming_faults();
         self.cut_connections();

@@ -85,6 +85,7 @@ impl Simulation {
         }
         let budget_ms = Some(if http { self.plan.timeout_ms } else { 5_000 });
         let mut request = Request { budget_ms, ..Request::new(c.group.clone(), command) };
+        request.change_ticket = c.change_ticket;
         if self.plan.rare_fields {
             self.add_rare_fields(call, &mut request);
         }

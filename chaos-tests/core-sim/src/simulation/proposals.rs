@@ -1,7 +1,7 @@
 //! Entries that a leader proposes: checks of their records, and the scenarios that react to them.
 
 use super::*;
-use baton_coordinator::types::encoding::FeatureLevel;
+use baton_coordinator::types::{config::Setting, encoding::FeatureLevel};
 use baton_coordinator::{
     records::ClassicRecord,
     records::{Batch, Joined, LogEntry, Reconciled, Record},
@@ -304,9 +304,9 @@ impl Simulation {
         )
     }
 
-    /// Offsets expire only for deleted topics, or after their retention if no member subscribes to
-    /// the topic and no removed member holds the partition. `earlier` is what the preceding records
-    /// of the same entry have changed.
+    /// Offsets expire only for deleted topics, or in a group that sets a retention if no member
+    /// subscribes to the topic and no removed member holds the partition. `earlier` is what the
+    /// preceding records of the same entry have changed.
     fn check_expired_offsets(
         &mut self,
         n: usize,
@@ -334,6 +334,9 @@ impl Simulation {
             );
         }
         if !old.is_empty() {
+            if !image.sets(group, Setting::OffsetsRetention) {
+                return violation("durable", format!("{group} loses {old:?} without a retention"));
+            }
             self.event_counts.hit("offsets expired");
             self.record_expired_offsets(group.clone(), old);
         }

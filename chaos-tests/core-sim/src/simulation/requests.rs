@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::totals::{LATE_WRITE, STALE_WRITE};
+use baton_coordinator::types::change_tickets::ChangeTicket;
 
 /// The share of writes that are followed by a delayed one.
 const LATE_WRITES_PCT: u64 = 2;
@@ -21,6 +22,7 @@ pub(super) struct Call {
     pub(super) wait_ms: Ms,
     pub(super) group: GroupId,
     pub(super) command: Command,
+    pub(super) change_ticket: Option<ChangeTicket>,
     pub(super) deletions: u64,
     /// The entries in the call histories of the affected partitions.
     pub(super) recorded_calls: Vec<(Partition, CallId)>,
@@ -65,6 +67,7 @@ impl Simulation {
             wait_ms: 0,
             group,
             command,
+            change_ticket: None,
             deletions,
             recorded_calls: Vec::new(),
             last_response: Floor::default(),
@@ -153,7 +156,10 @@ impl Simulation {
             self.deliver_to_client(i, call, result);
             return Ok(());
         }
-        let Some(i) = c.process else { return Ok(()) };
+        let Some(i) = c.process else {
+            self.deliver_to_ticketed_admin(call, &result);
+            return Ok(());
+        };
         let p = &mut self.processes[i];
         if !p.alive() || self.now < p.responses_lost_until {
             return Ok(());

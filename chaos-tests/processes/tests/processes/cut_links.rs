@@ -1,8 +1,10 @@
-//! The admin API while links between nodes drop packets. Needs root and `ip`.
+//! The admin API while requests are lost or delayed. Cutting links between nodes needs root and `ip`.
 
 mod abandoned;
 mod changes;
+mod held;
 mod outdated;
+mod trial;
 
 use baton_process_tests::{
     Host, ProcessCluster,

@@ -66,7 +66,7 @@ impl HttpClient {
                 Err(e) => Err(e),
             };
             self.record_result(&address, &result);
-            match attempts.next(&address, result)? {
+            match attempts.next(&address, result, true)? {
                 Next::RetryAfter(pause) => tokio::time::sleep(pause).await,
                 Next::Done(reply) => return Err(Error::Refused(Box::new(reply.problem()))),
             }

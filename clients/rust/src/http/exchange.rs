@@ -28,11 +28,12 @@ pub(crate) struct Outgoing {
     pub method: Method,
     pub path: String,
     pub body: Option<Bytes>,
+    pub ticket: Option<String>,
 }
 
 impl Outgoing {
     pub fn new(method: Method, path: &str, body: Option<Vec<u8>>) -> Outgoing {
-        Outgoing { method, path: path.into(), body: body.map(Bytes::from) }
+        Outgoing { method, path: path.into(), body: body.map(Bytes::from), ticket: None }
     }
 }
 
@@ -66,10 +67,7 @@ impl HttpClient {
                 }
                 lost => {
                     if lost == Delivery::ResponseLost {
-                        let Outgoing { method, path, body } = request.clone();
-                        let body = body.map(|b| b.to_vec());
-                        let copy = sim_intercept::copy(address.host.clone(), method, path, body);
-                        tokio::spawn(copy);
+                        tokio::spawn(sim_intercept::resend(address.host.clone(), request.clone()));
                     }
                     tokio::time::sleep(timeout).await;
                     return timed_out();
@@ -126,7 +124,11 @@ impl HttpClient {
         is_sent: &AtomicBool,
     ) -> Result<(Sender, Parts, Incoming), Failure> {
         self.check_not_outvoted(address)?;
-        let mut message = hyper::Request::builder()
+        let mut builder = hyper::Request::builder();
+        if let Some(ticket) = &request.ticket {
+            builder = builder.header(baton_api_types::TICKET_HEADER, ticket);
+        }
+        let mut message = builder
             .method(&request.method)
             .uri(format!("{}{}", address.prefix, request.path))
             .header(HOST, &address.host)

@@ -33,6 +33,7 @@ pub(super) fn can_repeat(method: &Method, path: &str) -> bool {
         ("GET" | "HEAD" | "PUT" | "PATCH", _) => true,
         // A copy confirms nothing that the first one did not (rule 8).
         ("POST", ["v1", "groups", _, "members", _, "heartbeat"]) => true,
+        ("POST", ["v1", "tickets"] | ["v1", "groups", _, "tickets"]) => true,
         ("POST", ["v1", "groups", _, "plan" | "pause" | "resume" | "repair" | "drain"]) => true,
         ("POST" | "DELETE", ["v1", "groups", _, "members", _, "drain"]) => true,
         ("POST", ["v1", "nodes", _, "drain"]) | ("DELETE", ["v1", "nodes", _]) => true,
@@ -217,19 +218,21 @@ impl Attempts {
         Duration::from_nanos(self.end.saturating_sub(clock::now()))
     }
 
-    /// Decides what follows the result of an attempt.
+    /// Decides what follows the result of an attempt. `is_sent` is false if the attempt has ended
+    /// with the request for its ticket, which changes nothing.
     pub fn next(
         &mut self,
         address: &Address,
         result: Result<Reply, Failure>,
+        is_sent: bool,
     ) -> Result<Next, Error> {
         let (error, asked) = match result {
             Ok(reply) if reply.is_success() => return Ok(Next::Done(reply)),
             Ok(reply) if self.has_deleted(&reply) => {
                 return Ok(Next::Done(Reply { status: 204, body: Bytes::new(), ..reply }));
             }
-            Ok(reply) => self.refused(reply)?,
-            Err(f) if f.is_uncertain && !self.can_repeat => {
+            Ok(reply) => self.refused(reply, is_sent)?,
+            Err(f) if is_sent && f.is_uncertain && !self.can_repeat => {
                 return Err(Error::Unreachable(format!(
                     "{}. The outcome is unknown: check whether the request took effect before you \
                      retry it",
@@ -237,7 +240,7 @@ impl Attempts {
                 )));
             }
             Err(f) => {
-                self.is_uncertain |= f.is_uncertain;
+                self.is_uncertain |= is_sent && f.is_uncertain;
                 if f.is_lasting {
                     self.useful.remove(address);
                     if self.useful.is_empty() {
@@ -259,20 +262,20 @@ impl Attempts {
     }
 
     /// The error and the pause after a problem document, if another attempt makes sense.
-    fn refused(&mut self, reply: Reply) -> Result<(Error, Option<Duration>), Error> {
+    fn refused(&mut self, reply: Reply, is_sent: bool) -> Result<(Error, Option<Duration>), Error> {
         let problem = reply.problem();
         let asked = problem.retry_after_ms.map(Duration::from_millis);
         let error = |problem| Error::Refused(Box::new(problem));
         match reply.status {
             503 => {
-                self.is_uncertain |= problem.code == code::UNAVAILABLE;
+                self.is_uncertain |= is_sent && problem.code == code::UNAVAILABLE;
                 Ok((error(problem), asked.map(|a| a.min(UNAVAILABLE_PAUSE_MAX))))
             }
             401 if self.token_retries > 0 => {
                 self.token_retries -= 1;
                 Ok((error(problem), None))
             }
-            408 | 429 if problem.retriable => Ok((error(problem), asked)),
+            408 | 428 | 429 if problem.retriable => Ok((error(problem), asked)),
             // Other retriable errors, such as a member id in use, can last long. The caller decides
             // how long to retry.
             _ => Err(error(problem)),

@@ -54,7 +54,7 @@ impl HttpClient {
                 freshness = current;
             }
             self.record_result(&address, &result);
-            match attempts.next(&address, result) {
+            match attempts.next(&address, result, true) {
                 Ok(Next::RetryAfter(pause)) => tokio::time::sleep(pause).await,
                 Ok(Next::Done(reply)) => return (Ok(reply), freshness),
                 Err(error) => return (Err(error), freshness),

@@ -64,11 +64,14 @@ pub(crate) fn record_response<E>(number: Option<u64>, response: &Result<Reply, E
 }
 /// Sends a copy of a request. Returns whether the server has accepted it.
 pub async fn copy(addr: String, method: Method, path: String, body: Option<Vec<u8>>) -> bool {
+    resend(addr, Outgoing::new(method, &path, body)).await
+}
+pub(crate) async fn resend(addr: String, request: Outgoing) -> bool {
     let Ok(http) = HttpClient::new(vec![addr.clone()], &Credentials::default()) else {
         return false;
     };
-    record_request(&Sent { addr: &addr, method: &method, path: &path, body: body.as_deref() });
-    let request = Outgoing::new(method, &path, body);
+    let Outgoing { method, path, body, .. } = &request;
+    record_request(&Sent { addr: &addr, method, path, body: body.as_deref() });
     let response = http.transmit(&http.target(), &request, Duration::from_secs(5)).await;
     response.is_ok_and(|reply| reply.status == 200)
 }

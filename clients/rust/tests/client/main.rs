@@ -7,5 +7,6 @@ mod listener_failures;
 mod long_polls;
 mod member;
 mod proxies;
+mod tickets;
 mod vectors;
 mod work;

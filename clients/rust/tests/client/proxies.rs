@@ -183,7 +183,10 @@ async fn a_balancer_can_end_tls() {
 async fn in_turn(responses: Vec<String>) -> (String, Arc<Mutex<usize>>) {
     let asked = Arc::<Mutex<usize>>::default();
     let a = asked.clone();
-    let address = serve_raw(move |_| {
+    let address = serve_raw(move |request| {
+        if request.path.ends_with("/tickets") {
+            return Some(http(200, "", r#"{"ticket": "a"}"#));
+        }
         let mut asked = a.lock().unwrap();
         *asked += 1;
         Some(responses.get(*asked - 1).cloned().unwrap_or_else(|| http(200, "", TOPICS)))

@@ -5,10 +5,10 @@ use super::{
     TIMEOUT,
     changes::{Change, EXEMPT, OF_GROUPS_AND_TOPICS, OF_NODES},
     cut, heal, in_parallel, operations, send, start,
+    trial::Trial,
 };
 use baton_process_tests::{ProcessCluster, http::boottime_ns, namespaces::Network};
 use baton_testkit::eventually;
-use serde_json::Value;
 use std::{fs, slice, thread::sleep, time::Duration};
 
 const FORWARDER: usize = 3;
@@ -20,53 +20,6 @@ const ATTEMPTS_PER_ROUND: usize = 5;
 enum Fault {
     CutLink,
     Freeze,
-}
-
-/// A change, and the name of its group and topic.
-struct Trial<'a> {
-    change: &'a Change,
-    name: String,
-    /// The node that executes the change, then the third node. On a busy machine, the forwarder can
-    /// win an election, and only the third node reaches it across the cut.
-    servers: [String; 2],
-}
-
-impl Trial<'_> {
-    fn fill_in(&self, request: &str) -> String {
-        request
-            .replace("NAME", &self.name)
-            .replace("INCARNATION", &format!("{:032x}", boottime_ns()))
-    }
-
-    fn execute(&self, request: &str) -> Value {
-        let mut servers = self.servers.iter().cycle();
-        eventually(request, || {
-            match send(servers.next().unwrap(), &self.fill_in(request), TIMEOUT) {
-                (200..300 | 404, body) => Ok(body),
-                other => Err(other),
-            }
-        })
-    }
-
-    fn read(&self) -> Option<Value> {
-        let (request, pointer) = self.change.shown_by;
-        self.execute(request).pointer(pointer).cloned()
-    }
-
-    fn execute_all(&self, requests: &[&str]) -> Option<Value> {
-        for request in requests {
-            self.execute(request);
-        }
-        self.read()
-    }
-
-    /// Repeats the requests until they show, as a change of nodes requires. Returns the new state.
-    fn move_from(&self, state: &Option<Value>, requests: &[&str]) -> Option<Value> {
-        eventually(&format!("{requests:?} takes effect"), || match self.execute_all(requests) {
-            same if same == *state => Err(same),
-            new => Ok(new),
-        })
-    }
 }
 
 /// Makes node 1 the leader of everything.

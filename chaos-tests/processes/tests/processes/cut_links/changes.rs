@@ -19,11 +19,13 @@ const fn change(
 }
 
 /// The operations other than GET that have no row here.
-pub const EXEMPT: [&str; 4] = [
+pub const EXEMPT: [&str; 6] = [
     // Not administrative.
     "POST /v1/groups/{group}/members/{member}/heartbeat",
-    // A read.
+    // These change nothing.
     "POST /v1/groups/{group}/plan",
+    "POST /v1/groups/{group}/tickets",
+    "POST /v1/tickets",
     // No request can reverse these two.
     "POST /v1/groups/{group}/repair",
     "POST /v1/upgrade/finish",

@@ -92,8 +92,13 @@ fn offset_of_a_recreated_topic_is_kept_or_refused() {
     eventually("it is declared", || {
         run("topic declare work --partitions 1", third).status.success()
     });
-    let command = format!("offsets reset {group} --topic work --to 7 --yes");
-    let reset = || run(&command, third).status.success();
+    // Unlike the command, this request names no revision.
+    let offsets = r#"{"offsets": [{"topic": "work", "partition": 0, "offset": 7}]}"#;
+    let request = format!("PUT /v1/groups/{group}/offsets {offsets}");
+    let reset = || {
+        let (status, response) = send(third, &request, TIMEOUT);
+        status == 200 && response["results"][0]["code"].is_null()
+    };
     let was_accepted = reset();
     heal(&network, leader, meta_leader);
     wait_for_topics();
