@@ -271,7 +271,11 @@ impl FakeUpstream {
                     name: a.name.clone(),
                     ..Default::default()
                 };
-                all.iter().find(|t| t.name == a.name).cloned().unwrap_or(unknown)
+                let is_asked = |t: &&MetadataResponseTopic| match a.name {
+                    Some(_) => t.name == a.name,
+                    None => t.topic_id == a.topic_id,
+                };
+                all.iter().find(is_asked).cloned().unwrap_or(unknown)
             }));
         }
         let (host, port) = ("127.0.0.1".into(), self.port.into());

@@ -1,6 +1,7 @@
 //! OffsetCommit, OffsetFetch and TxnOffsetCommit.
 
 mod completed;
+mod failed_reads;
 mod names;
 mod requests;
 
@@ -13,7 +14,9 @@ use super::{
 use crate::{codec::messages::*, error_codes::*};
 use baton_coordinator::{command::Command, types::ids::Partition};
 pub use completed::Completed;
+use failed_reads::{failed_topics, mark_unstable};
 use futures_util::StreamExt;
+use names::Names;
 pub use requests::{COMMIT_VERSION, Commit, READ_VERSION};
 use requests::{Fetch, Refused, TxnCommit, refused};
 use std::{
@@ -26,9 +29,8 @@ use std::{
 const OFFSETS_BY_ID: i16 = 10;
 const TXN_OFFSETS_BY_ID: i16 = 6;
 
-/// The first version in which members of the consumer protocol read offsets. Some clients with an
-/// older one ignore the error code of the group if its partitions have one.
-const MEMBER_READS: i16 = 9;
+/// The offsets that a read has found, or the error code of the group.
+type Fetched = Result<Vec<OffsetFetchResponseTopic>, i16>;
 
 /// The result of a commit for each partition.
 #[derive(Default)]
@@ -164,12 +166,17 @@ impl NodeGroups {
             return self.fetch_one(caller, request).await;
         }
         let mut fetched_whole = BTreeSet::new();
-        let fetch = |mut group: OffsetFetchRequestGroup| {
+        let fetch = |group: OffsetFetchRequestGroup| {
             // Repeating such a request could multiply the response without a limit.
-            if group.topics.is_none() && !fetched_whole.insert(group.group_id.clone()) {
-                group.topics = Some(Vec::new());
+            let is_repeated =
+                group.topics.is_none() && !fetched_whole.insert(group.group_id.clone());
+            async move {
+                let fetched = match is_repeated {
+                    true => Err(INVALID_REQUEST),
+                    false => self.fetch_group(caller, &group, request.require_stable).await,
+                };
+                group_response(caller.version, group, fetched)
             }
-            self.fetch_group(caller, group, request.require_stable)
         };
         let groups = concurrently(request.groups, fetch).collect().await;
         OffsetFetchResponse { groups, ..Default::default() }
@@ -178,72 +185,53 @@ impl NodeGroups {
     async fn fetch_group(
         &self,
         caller: &Caller,
-        group: OffsetFetchRequestGroup,
+        group: &OffsetFetchRequestGroup,
         require_stable: bool,
-    ) -> OffsetFetchResponseGroup {
-        let has_ids = caller.version >= OFFSETS_BY_ID;
-        let ids = group.topics.iter().flatten().map(|t| t.topic_id).filter(|_| has_ids);
-        let (names, mut unknown) = (self.names_of(ids).await, Vec::new());
-        let topics = group.topics.map(|topics| {
-            let mut known = Vec::new();
-            for t in topics {
-                let name = if has_ids { names.name(t.topic_id) } else { t.name };
-                match has_ids && name.is_empty() {
-                    true => unknown.push(unknown_topic(t.topic_id, t.partition_indexes)),
-                    false => known.push(OffsetFetchRequestTopic {
-                        name,
-                        partition_indexes: t.partition_indexes,
-                    }),
-                }
-            }
-            known
-        });
-        let asked = topics.clone().unwrap_or_default();
-        let fetch = Fetch {
+    ) -> Result<Vec<OffsetFetchResponseTopics>, i16> {
+        caller.check(&group.group_id).map_err(|e| e.code())?;
+        let fetch = |topics| Fetch {
             request: OffsetFetchRequest {
                 group_id: group.group_id.clone(),
                 topics,
                 require_stable,
                 ..Default::default()
             },
-            member: group.member_id.map(|id| caller.member(&id)),
+            member: group.member_id.as_ref().map(|id| caller.member(id)),
             epoch: group.member_epoch,
         };
-        let (mut topics, error_code) = self.fetch(caller, fetch).await;
-        let is_temporary = [NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS].contains(&error_code);
-        if is_temporary && caller.version >= MEMBER_READS {
-            // librdkafka repeats the request only for partitions with this code. It waits for the
-            // others for ever, and then releases no partitions.
-            topics = without_offsets(asked, UNSTABLE_OFFSET_COMMIT);
+        if caller.version < OFFSETS_BY_ID {
+            let named = |t: &OffsetFetchRequestTopics| named_topic(t.name.clone(), t);
+            let asked = group.topics.as_ref().map(|topics| topics.iter().map(named).collect());
+            let topics = self.fetch(caller, fetch(asked)).await?;
+            return Ok(topics.into_iter().map(|t| grouped_topic(0, t)).collect());
         }
-        let metadata = self.node.metadata();
-        let id = |name: &str| match metadata.topics.get(&name.into()) {
-            Some(topic) => topic.id,
-            None => names.id(name),
+        let Some(asked) = &group.topics else {
+            let topics = self.fetch(caller, fetch(None)).await?;
+            let names = self.ids_of(topics.iter().map(|t| t.name.as_str())).await;
+            return Ok(with_ids(topics, &names.complete()?));
         };
-        let fetched = topics.into_iter().map(|t| OffsetFetchResponseTopics {
-            topic_id: id(&t.name),
-            name: t.name,
-            partitions: t.partitions.into_iter().map(grouped_partition).collect(),
-        });
-        // Offsets of deleted topics have no id.
-        let topics = fetched.filter(|t| !has_ids || t.topic_id != 0).chain(unknown).collect();
-        OffsetFetchResponseGroup { group_id: group.group_id, topics, error_code }
+        let names = self.names_of(asked.iter().map(|t| t.topic_id)).await.complete()?;
+        let (known, unknown): (Vec<_>, Vec<_>) =
+            asked.iter().partition(|t| !names.name(t.topic_id).is_empty());
+        let known = known.into_iter().map(|t| named_topic(names.name(t.topic_id), t));
+        let mut topics = with_ids(self.fetch(caller, fetch(Some(known.collect()))).await?, &names);
+        topics.extend(unknown.into_iter().map(unknown_topic));
+        Ok(topics)
     }
 
     /// Up to version 7, a request is for one group.
     async fn fetch_one(&self, caller: &Caller, request: OffsetFetchRequest) -> OffsetFetchResponse {
         let asked = request.topics.clone().unwrap_or_default();
-        let (mut topics, error_code) =
-            self.fetch(caller, Fetch { request, member: None, epoch: -1 }).await;
-        if caller.version < 2 && error_code != NONE {
-            // The response has no other place for the error.
-            topics = without_offsets(asked, error_code);
+        match self.fetch(caller, Fetch { request, member: None, epoch: -1 }).await {
+            Ok(topics) => OffsetFetchResponse { topics, ..Default::default() },
+            Err(error_code) => {
+                let topics = failed_topics(caller.version, asked, error_code);
+                OffsetFetchResponse { topics, error_code, ..Default::default() }
+            }
         }
-        OffsetFetchResponse { topics, error_code, ..Default::default() }
     }
 
-    async fn fetch(&self, caller: &Caller, fetch: Fetch) -> (Vec<OffsetFetchResponseTopic>, i16) {
+    async fn fetch(&self, caller: &Caller, fetch: Fetch) -> Fetched {
         let group = fetch.request.group_id.clone();
         let (is_member, request) = (fetch.member.is_some(), fetch.request.clone());
         let result = async {
@@ -257,14 +245,16 @@ impl NodeGroups {
                 read => read,
             }
         };
-        match result.await {
+        let response = match result.await {
             Err(LaneError::NotLeader) if caller.is_at_broker && !is_member => {
-                self.upstream_offsets(&group, &request).await
+                self.upstream_offsets(&group, &request).await?
             }
-            Ok((_, response)) => {
-                response.map_or_else(Default::default, |r| (r.topics, r.error_code))
-            }
-            Err(e) => (Vec::new(), e.code()),
+            result => result.map_err(|e| e.code())?.1,
+        };
+        let response = response.ok_or(COORDINATOR_LOAD_IN_PROGRESS)?;
+        match response.error_code {
+            NONE => Ok(mark_unstable(response.topics)),
+            code => Err(code),
         }
     }
 
@@ -274,48 +264,68 @@ impl NodeGroups {
         &self,
         group: &str,
         request: &OffsetFetchRequest,
-    ) -> (Vec<OffsetFetchResponseTopic>, i16) {
+    ) -> Result<Option<OffsetFetchResponse>, i16> {
         let described = self.request(group, Command::Describe).await;
         if !described.is_err_and(|e| is_unknown(&e)) {
-            return (Vec::new(), NOT_COORDINATOR);
+            return Err(NOT_COORDINATOR);
         }
         let versions = READ_VERSION..=READ_VERSION;
-        match self.lanes.ask_upstream(group, request, versions).await {
-            Ok(Some(response)) => {
-                let code = Fetch::error(&response);
-                (response.topics, code)
-            }
-            _ => (Vec::new(), COORDINATOR_LOAD_IN_PROGRESS),
+        let response = self.lanes.ask_upstream(group, request, versions).await;
+        match response.map_err(|_| COORDINATOR_LOAD_IN_PROGRESS)? {
+            Some(response) if Fetch::error(&response) != NONE => Err(Fetch::error(&response)),
+            response => Ok(response),
         }
     }
 }
 
-fn without_offsets(
-    asked: Vec<OffsetFetchRequestTopic>,
-    error_code: i16,
-) -> Vec<OffsetFetchResponseTopic> {
-    let partition = |partition_index| OffsetFetchResponsePartition {
-        partition_index,
-        committed_offset: -1,
-        error_code,
-        ..Default::default()
-    };
-    let topics = asked.into_iter().map(|t| OffsetFetchResponseTopic {
-        name: t.name,
-        partitions: t.partition_indexes.into_iter().map(partition).collect(),
-    });
-    topics.collect()
+fn group_response(
+    version: i16,
+    group: OffsetFetchRequestGroup,
+    fetched: Result<Vec<OffsetFetchResponseTopics>, i16>,
+) -> OffsetFetchResponseGroup {
+    let OffsetFetchRequestGroup { group_id, topics: asked, .. } = group;
+    match fetched {
+        Ok(topics) => OffsetFetchResponseGroup { group_id, topics, error_code: NONE },
+        Err(error_code) => {
+            let asked = asked.unwrap_or_default();
+            let named = asked.iter().map(|t| named_topic(t.name.clone(), t)).collect();
+            let failed = failed_topics(version, named, error_code).into_iter().zip(&asked);
+            let topics = failed.map(|(topic, asked)| grouped_topic(asked.topic_id, topic));
+            OffsetFetchResponseGroup { group_id, topics: topics.collect(), error_code }
+        }
+    }
 }
 
-fn unknown_topic(topic_id: u128, partitions: Vec<i32>) -> OffsetFetchResponseTopics {
-    let partition = |partition_index| OffsetFetchResponsePartitions {
-        partition_index,
+fn named_topic(name: String, topic: &OffsetFetchRequestTopics) -> OffsetFetchRequestTopic {
+    OffsetFetchRequestTopic { name, partition_indexes: topic.partition_indexes.clone() }
+}
+
+/// Leaves out the offsets of deleted topics, which have no id.
+fn with_ids(
+    topics: Vec<OffsetFetchResponseTopic>,
+    names: &Names,
+) -> Vec<OffsetFetchResponseTopics> {
+    let mut grouped = Vec::new();
+    for topic in topics {
+        grouped.extend(names.ids(&topic.name).iter().map(|id| grouped_topic(*id, topic.clone())));
+    }
+    grouped
+}
+
+fn unknown_topic(topic: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
+    let partition = |partition_index: &i32| OffsetFetchResponsePartitions {
+        partition_index: *partition_index,
         committed_offset: -1,
         error_code: UNKNOWN_TOPIC_ID,
         ..Default::default()
     };
-    let partitions = partitions.into_iter().map(partition).collect();
-    OffsetFetchResponseTopics { topic_id, partitions, ..Default::default() }
+    let partitions = topic.partition_indexes.iter().map(partition).collect();
+    OffsetFetchResponseTopics { topic_id: topic.topic_id, partitions, ..Default::default() }
+}
+
+fn grouped_topic(topic_id: u128, topic: OffsetFetchResponseTopic) -> OffsetFetchResponseTopics {
+    let partitions = topic.partitions.into_iter().map(grouped_partition).collect();
+    OffsetFetchResponseTopics { topic_id, name: topic.name, partitions }
 }
 
 fn grouped_partition(p: OffsetFetchResponsePartition) -> OffsetFetchResponsePartitions {

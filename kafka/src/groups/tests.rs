@@ -4,6 +4,7 @@ mod anonymous;
 mod brokers;
 mod commits;
 mod edges;
+mod failed_reads;
 mod http_workers;
 mod locks;
 mod long_polls;
@@ -284,31 +285,6 @@ async fn the_upstream_coordinates_a_group_until_all_members_use_baton() {
     assert_ne!(joined.member_id, "consumer-1");
     assert!(upstream.group().consumers.is_empty() && upstream.group().lock_owner.is_some());
     assert_eq!(upstream.group().offsets, [(0, 7)].into());
-}
-
-/// librdkafka would wait for ever for partitions that are not in the response.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_refused_read_has_a_code_for_each_partition() {
-    let (groups, _upstream) = start().await;
-    groups.node.shutdown().await;
-    let topic = OffsetFetchRequestTopics {
-        name: TOPIC.into(),
-        partition_indexes: vec![0, 1],
-        ..Default::default()
-    };
-    let group = OffsetFetchRequestGroup {
-        group_id: "g".into(),
-        member_epoch: -1,
-        topics: Some(vec![topic]),
-        ..Default::default()
-    };
-    let fetch = OffsetFetchRequest { groups: vec![group], ..Default::default() };
-    for (version, codes) in [(8, vec![]), (9, vec![88, 88])] {
-        let group = call(&groups, version, &fetch).await.groups.remove(0);
-        let partitions = group.topics.iter().flat_map(|t| &t.partitions);
-        assert_eq!(partitions.map(|p| p.error_code).collect::<Vec<_>>(), codes);
-        assert_ne!(group.error_code, 0);
-    }
 }
 
 /// The first request of a classic member.

@@ -31,6 +31,8 @@ pub struct FakeGroup {
     pub delays_commits: bool,
     /// Does not answer offset fetches while this is set.
     pub delays_fetches: bool,
+    /// The error codes of the group and of each partition in offset fetches.
+    pub fetch_errors: (i16, i16),
     /// How many commits it has received.
     pub commits: u32,
     /// Refuses commits with more partitions, as Kafka refuses an oversized record batch.
@@ -195,12 +197,16 @@ impl FakeGroup {
             let topics = vec![OffsetFetchResponseTopic { name, partitions }];
             return OffsetFetchResponse { topics, ..Default::default() };
         }
-        let partition =
-            |(partition_index, committed_offset): (&i32, &i64)| OffsetFetchResponsePartition {
-                partition_index: *partition_index,
-                committed_offset: *committed_offset,
-                ..Default::default()
-            };
+        let (error_code, partition_error) = self.fetch_errors;
+        if error_code != NONE {
+            return OffsetFetchResponse { error_code, ..Default::default() };
+        }
+        let partition = |(partition_index, offset): (&i32, &i64)| OffsetFetchResponsePartition {
+            partition_index: *partition_index,
+            committed_offset: if partition_error == NONE { *offset } else { -1 },
+            error_code: partition_error,
+            ..Default::default()
+        };
         let partitions = self.offsets.iter().map(partition).collect();
         let topic = OffsetFetchResponseTopic { name: TOPIC.into(), partitions };
         OffsetFetchResponse { topics: vec![topic], ..Default::default() }
