@@ -153,6 +153,7 @@ func (g *Guard) Commit(ctx context.Context, offset int64) error {
 }
 
 // CommitWithMetadata is like [Guard.Commit], and stores up to 4,096 bytes of text with the offset.
+// A commit without metadata clears the stored text.
 func (g *Guard) CommitWithMetadata(ctx context.Context, offset int64, metadata string) error {
 	detached, cancel := context.WithDeadline(context.WithoutCancel(ctx), offsetDeadline(ctx))
 	defer cancel()
@@ -169,6 +170,13 @@ func (g *Guard) CommitWithMetadata(ctx context.Context, offset int64, metadata s
 
 // Committed returns the offset that was committed last, by this owner or an earlier one.
 func (g *Guard) Committed(ctx context.Context) (offset int64, found bool, err error) {
+	offset, _, found, err = g.CommittedWithMetadata(ctx)
+	return offset, found, err
+}
+
+// CommittedWithMetadata is like [Guard.Committed], and also returns the metadata of the same commit.
+// The metadata is empty if that commit had none.
+func (g *Guard) CommittedWithMetadata(ctx context.Context) (offset int64, metadata string, found bool, err error) {
 	ctx, cancel := context.WithDeadline(ctx, offsetDeadline(ctx))
 	defer cancel()
 	return g.owner.Committed(ctx, g.place)

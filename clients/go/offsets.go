@@ -96,13 +96,13 @@ func (o *offsets) Commit(ctx context.Context, p hook.Place, token, offset int64,
 	return nil
 }
 
-// Committed reads an offset.
-func (o *offsets) Committed(ctx context.Context, p hook.Place) (int64, bool, error) {
+// Committed reads an offset and its metadata.
+func (o *offsets) Committed(ctx context.Context, p hook.Place) (int64, string, bool, error) {
 	result, err := o.reads.read(ctx, p)
 	if err != nil || result.Offset == nil {
-		return 0, false, err
+		return 0, "", false, err
 	}
-	return *result.Offset, true, nil
+	return *result.Offset, result.Metadata, true, nil
 }
 
 // chooseCommits takes the oldest commit of each partition, as far as they fit into a request.

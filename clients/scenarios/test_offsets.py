@@ -1,4 +1,4 @@
-"""A worker reads its own offsets, and those of the whole topic only to clear a backlog."""
+"""A worker reads its own offsets with their metadata, and a whole topic only to clear a backlog."""
 
 from collections.abc import Callable
 
@@ -33,3 +33,16 @@ def test_handlers_get_their_offsets_while_one_kind_of_read_is_refused(
     # A handler that is retried reads its own commit.
     first_reads = dict(reversed(process.events("committed")))
     assert {int(number): int(offset) for number, offset in first_reads.items()} == expected
+
+
+def test_metadata_reaches_the_next_owner_until_a_commit_clears_it(
+    server: Server, worker: Callable[..., Process], name: str, library: str
+) -> None:
+    if library == "rust":
+        pytest.skip("the Rust worker has no handler `cursor`")
+    server.set_keys(name, ["acme"])
+    last = ["0", "2", "page-é"]
+    for first in (["0", "none"], last):
+        process = worker("cursor", TOPIC="")
+        assert process.wait_for("cursor", 3) == [first, ["0", "1"], last]
+        process.stop()

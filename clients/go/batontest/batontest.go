@@ -63,7 +63,12 @@ func NewUpcoming(o Options) *baton.Upcoming {
 
 type owner struct {
 	isLost atomic.Bool
-	offset atomic.Pointer[int64]
+	last   atomic.Pointer[commit]
+}
+
+type commit struct {
+	offset   int64
+	metadata string
 }
 
 func (o *owner) Deadline() time.Duration {
@@ -73,19 +78,19 @@ func (o *owner) Deadline() time.Duration {
 	return machine.Never
 }
 
-func (o *owner) Commit(_ context.Context, _ hook.Place, _, offset int64, _ string) error {
+func (o *owner) Commit(_ context.Context, _ hook.Place, _, offset int64, metadata string) error {
 	if o.isLost.Load() {
 		return baton.ErrLost
 	}
-	o.offset.Store(&offset)
+	o.last.Store(&commit{offset, metadata})
 	return nil
 }
 
-func (o *owner) Committed(context.Context, hook.Place) (int64, bool, error) {
-	if offset := o.offset.Load(); offset != nil {
-		return *offset, true, nil
+func (o *owner) Committed(context.Context, hook.Place) (int64, string, bool, error) {
+	if last := o.last.Load(); last != nil {
+		return last.offset, last.metadata, true, nil
 	}
-	return 0, false, nil
+	return 0, "", false, nil
 }
 
 func (o *owner) Warn(string, ...any) {}

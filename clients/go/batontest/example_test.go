@@ -30,3 +30,19 @@ func ExampleGrant() {
 	// true true
 	// 42 true <nil>
 }
+
+func ExampleGrant_metadata() {
+	grant := batontest.NewGrant(batontest.Options{Key: "acme"})
+	ctx := grant.Context()
+	fmt.Println(grant.CommitWithMetadata(ctx, 1, "cursor"))
+	fmt.Println(grant.CommittedWithMetadata(ctx))
+
+	// A commit without metadata clears it.
+	fmt.Println(grant.Commit(ctx, 2))
+	fmt.Println(grant.CommittedWithMetadata(ctx))
+	// Output:
+	// <nil>
+	// 1 cursor true <nil>
+	// <nil>
+	// 2  true <nil>
+}

@@ -304,8 +304,11 @@ def test_wrong_settings_are_named(server):
 def test_a_guard_for_unit_tests():
     tenant = testing.guard("tenants", 3, token=9)
     assert (tenant.check(), tenant.wait(0), tenant.resource) == (9, True, "group/tenants:3")
+    assert tenant.committed_with_metadata() is None
+    tenant.commit(3, "cursor")
+    assert tenant.committed_with_metadata() == baton.CommittedOffset(3, "cursor")
     tenant.commit(4)
-    assert tenant.committed() == 4
+    assert (tenant.committed(), tenant.committed_with_metadata()) == (4, (4, ""))
     testing.ask_back(tenant)
     assert (tenant.wait(5), tenant.check()) == (False, 9)
     testing.take_away(tenant)

@@ -99,6 +99,18 @@ async function offsets(guard) {
   await loop(guard, MONTH_MS);
 }
 
+async function cursor(guard) {
+  const show = async () => {
+    const last = await guard.committedWithMetadata();
+    print('cursor', guard.partition, ...(last ? [last.offset, last.metadata] : ['none']));
+  };
+  await show();
+  await guard.commit(1);
+  await show();
+  await guard.commit(2, { metadata: 'page-é' });
+  await show();
+}
+
 function fenceActions(pool, guard) {
   const settings = { idleTimeout: number('IDLE_TIMEOUT_MS') };
   const write = (db) => db.query('insert into ledger values ($1)', [guard.token]);
@@ -311,6 +323,7 @@ const handlers = {
   blocking: (guard) => untilFile('finish').then(() => print('end', guard.partition)),
   hog,
   offsets,
+  cursor,
   probe: (guard) => loop(guard, MONTH_MS),
   burn: (guard) => repeat(guard, () => compute(guard.partition === 0 ? 10 : 0)),
   count: (guard) => repeat(guard, () => guard.addLoad(guard.partition === 0 ? 100 : 1)),

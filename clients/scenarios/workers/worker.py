@@ -168,6 +168,18 @@ def offsets(guard):
     monthly(guard)
 
 
+def say_cursor(guard: baton.Guard, last: baton.CommittedOffset | None) -> None:
+    say("cursor", guard.partition, *(last or ["none"]))
+
+
+def cursor(guard: baton.Guard) -> None:
+    say_cursor(guard, guard.committed_with_metadata())
+    guard.commit(1)
+    say_cursor(guard, guard.committed_with_metadata())
+    guard.commit(2, "page-é")
+    say_cursor(guard, guard.committed_with_metadata())
+
+
 def journal_size() -> int:
     return os.path.getsize(JOURNAL) if JOURNAL and os.path.exists(JOURNAL) else 0
 
@@ -431,6 +443,7 @@ HANDLERS = {
     "step": lambda guard: repeat(step, guard),
     "hog": hog,
     "offsets": offsets,
+    "cursor": cursor,
     "probe": monthly,
     "serve": publishing,
     "burn": lambda guard: repeat(compute, guard),

@@ -88,6 +88,14 @@ async def offsets(guard):
     await monthly(guard)
 
 
+async def cursor(guard: baton.Guard) -> None:
+    plain.say_cursor(guard, await guard.committed_with_metadata_async())
+    await guard.commit_async(1)
+    plain.say_cursor(guard, await guard.committed_with_metadata_async())
+    await guard.commit_async(2, "page-é")
+    plain.say_cursor(guard, await guard.committed_with_metadata_async())
+
+
 async def prepare(upcoming: baton.Upcoming) -> tuple[int, int]:
     state = plain.begin_prepare(upcoming)
     while plain.is_held():
@@ -214,6 +222,7 @@ HANDLERS = {
     "step": step,
     "hog": hog,
     "offsets": offsets,
+    "cursor": cursor,
     "probe": monthly,
     "serve": publishing,
     "burn": lambda guard: repeat(plain.compute, guard),

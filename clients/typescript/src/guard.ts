@@ -9,6 +9,13 @@ const GUARD_OF_SIGNAL = Symbol.for('baton-client.guardOfSignal');
 /** `setTimeout` fires at once for a longer time. @internal */
 export const TIMER_MAX = 2 ** 31 - 1;
 
+/** An offset, and the metadata of the same commit. */
+export interface CommittedOffset {
+  offset: number;
+  /** Empty if the commit had none. */
+  metadata: string;
+}
+
 /** What a guard needs of its member. */
 export interface Owner {
   readonly group: string;
@@ -16,6 +23,7 @@ export interface Owner {
   endOf(guard: Guard): number;
   commit(guard: Guard, offset: number, metadata: string, timeout: number): Promise<void>;
   committed(guard: Guard, timeout: number): Promise<number | undefined>;
+  committedWithMetadata?(guard: Guard, timeout: number): Promise<CommittedOffset | undefined>;
   addLoad?(guard: Guard, n: number): void;
   warn?(text: string): void;
 }
@@ -110,7 +118,11 @@ export class Guard {
     return `${this.#owner.group}/${name === undefined ? this.toString() : `@${name}`}`;
   }
 
-  /** Stores the handler's position. Throws `Lost` if another process owns the partition. */
+  /**
+   * Stores the handler's position. Throws `Lost` if another process owns the partition.
+   *
+   * `metadata` is up to 4,096 bytes of text. A commit without it clears the stored text.
+   */
   commit(offset: number, options: { metadata?: string; timeout?: number } = {}): Promise<void> {
     return this.#owner.commit(this, offset, options.metadata ?? '', options.timeout ?? 5_000);
   }
@@ -118,6 +130,17 @@ export class Guard {
   /** The last offset that any owner has committed, or undefined. */
   committed(options: { timeout?: number } = {}): Promise<number | undefined> {
     return this.#owner.committed(this, options.timeout ?? 5_000);
+  }
+
+  /** Like `committed`, with the metadata of the same commit. */
+  async committedWithMetadata(
+    options: { timeout?: number } = {},
+  ): Promise<CommittedOffset | undefined> {
+    if (this.#owner.committedWithMetadata) {
+      return this.#owner.committedWithMetadata(this, options.timeout ?? 5_000);
+    }
+    const offset = await this.committed(options);
+    return offset === undefined ? undefined : { offset, metadata: '' };
   }
 
   toString(): string {

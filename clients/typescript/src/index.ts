@@ -1,5 +1,5 @@
 export { BatonError, Lost, NotOwner } from './errors.js';
-export { Guard, sleep } from './guard.js';
+export { Guard, sleep, type CommittedOffset } from './guard.js';
 export { partitionOf, type Hash } from './hash.js';
 export { Keys, type KeyInfo, type KeysChange, type Names } from './keys.js';
 export type { Logger } from './log.js';

@@ -6,7 +6,7 @@ import { Worker } from 'node:worker_threads';
 import { notServing } from './admission.js';
 import { now, sharedClock, STEP } from './clock.js';
 import { adopt, BatonError, describe, hasMark, invalidSetting, Lost, mark } from './errors.js';
-import { sleep, TIMER_MAX, type Guard, type Owner } from './guard.js';
+import { sleep, TIMER_MAX, type CommittedOffset, type Guard, type Owner } from './guard.js';
 import type { Answer, Failure } from './http.js';
 import { Keys, type KeysChange, type Names } from './keys.js';
 import { SharedLoads } from './load.js';
@@ -326,13 +326,8 @@ export class Member<State = void> {
       group: this.group,
       endOf: (guard) => this.endOf(guard),
       commit: (guard, offset, metadata, timeout) => this.#commit(guard, offset, metadata, timeout),
-      committed: async ({ topic, partition, key }, timeout) => {
-        const entry = await this.#ask(
-          { kind: 'committed', place: { topic, partition, key } },
-          timeout,
-        );
-        return entry['offset'] as number | undefined;
-      },
+      committed: async (guard, timeout) => (await this.#committed(guard, timeout))?.offset,
+      committedWithMetadata: (guard, timeout) => this.#committed(guard, timeout),
       addLoad: (guard, n) => {
         this.#handlers.addLoad(guard, n);
       },
@@ -340,6 +335,13 @@ export class Member<State = void> {
         this.log.write('warn', text);
       },
     };
+  }
+
+  async #committed(guard: Guard, timeout: number): Promise<CommittedOffset | undefined> {
+    const place = { topic: guard.topic, partition: guard.partition, key: guard.key };
+    const { offset, metadata } = await this.#ask({ kind: 'committed', place }, timeout);
+    if (typeof offset !== 'number') return undefined;
+    return { offset, metadata: typeof metadata === 'string' ? metadata : '' };
   }
 
   async #commit(guard: Guard, offset: number, metadata: string, timeout: number): Promise<void> {

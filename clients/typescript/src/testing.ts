@@ -1,6 +1,6 @@
 // For the unit tests of a function that works on a partition. No server is needed.
 import { Lost } from './errors.js';
-import { Guard, type Owner } from './guard.js';
+import { Guard, type CommittedOffset, type Owner } from './guard.js';
 import { KEYS_TOPIC } from './shared.js';
 import { Upcoming } from './upcoming.js';
 
@@ -61,7 +61,7 @@ export class TestUpcoming extends Upcoming {
 class TestOwner implements Owner {
   owns = true;
   load = 0;
-  #offset: number | undefined;
+  #committed: CommittedOffset | undefined;
   constructor(readonly group: string) {}
   endOf(): number {
     return this.owns ? Infinity : -1;
@@ -69,12 +69,15 @@ class TestOwner implements Owner {
   addLoad(_guard: Guard, n: number): void {
     this.load += n;
   }
-  commit(guard: Guard, offset: number): Promise<void> {
+  commit(guard: Guard, offset: number, metadata: string): Promise<void> {
     guard.check();
-    this.#offset = offset;
+    this.#committed = { offset, metadata };
     return Promise.resolve();
   }
   committed(): Promise<number | undefined> {
-    return Promise.resolve(this.#offset);
+    return Promise.resolve(this.#committed?.offset);
+  }
+  committedWithMetadata(): Promise<CommittedOffset | undefined> {
+    return Promise.resolve(this.#committed && { ...this.#committed });
   }
 }

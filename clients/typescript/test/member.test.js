@@ -70,7 +70,11 @@ test('a function that does not end costs nothing but its partition', options, as
 test('a guard for unit tests', async () => {
   const tenant = new TestGuard({ topic: 'tenants', partition: 3, token: 9 });
   assert.deepEqual([tenant.check(), tenant.resource], [9, 'group/tenants:3']);
+  assert.equal(await tenant.committedWithMetadata(), undefined);
+  await tenant.commit(3, { metadata: 'cursor' });
+  assert.deepEqual(await tenant.committedWithMetadata(), { offset: 3, metadata: 'cursor' });
   await tenant.commit(4);
+  assert.deepEqual(await tenant.committedWithMetadata(), { offset: 4, metadata: '' });
   assert.equal(await tenant.committed(), 4);
   tenant.askBack();
   assert.deepEqual([tenant.signal.aborted, tenant.check()], [true, 9]);

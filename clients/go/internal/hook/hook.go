@@ -12,7 +12,7 @@ type Owner interface {
 	// Deadline is the end of the lease, on the lease clock.
 	Deadline() time.Duration
 	Commit(ctx context.Context, place Place, token, offset int64, metadata string) error
-	Committed(ctx context.Context, place Place) (offset int64, found bool, err error)
+	Committed(ctx context.Context, place Place) (offset int64, metadata string, found bool, err error)
 	// Warn writes to the member's log.
 	Warn(message string, attributes ...any)
 }

@@ -27,7 +27,7 @@ from ._errors import (
     OffsetRefused,
     Refused,
 )
-from ._guard import Guard
+from ._guard import CommittedOffset, Guard
 from ._hashes import partition_of
 from ._keys import KeyInfo, Keys, KeysChange
 from ._loading import Upcoming
@@ -38,6 +38,7 @@ from ._serving import Request
 
 __all__ = [
     "BatonError",
+    "CommittedOffset",
     "ConnectionOptions",
     "FenceBlocked",
     "Guard",

@@ -7,7 +7,7 @@ import os
 import sys
 import time
 from concurrent.futures import Future, wait
-from typing import Protocol, TypeAlias
+from typing import NamedTuple, Protocol, TypeAlias
 
 from . import _clock
 from ._admission import Admission
@@ -23,6 +23,14 @@ KEYS_TOPIC = "@keys"
 
 # A partition, or the name of a key: the number of a key can pass to another key.
 Subject: TypeAlias = Partition | str
+
+
+class CommittedOffset(NamedTuple):
+    """An offset, and the metadata of the same commit."""
+
+    offset: int
+    metadata: str
+    """Empty if the commit had none."""
 
 
 class Owner(Protocol):
@@ -123,12 +131,19 @@ class Guard(Waitable):
         return f"{self._owner.group}/{self}"
 
     def commit(self, offset: int, metadata: str = "", timeout: float = 5.0) -> None:
-        """Stores the handler's position. Raises `Lost` if another process owns the partition."""
+        """Stores the handler's position. Raises `Lost` if another process owns the partition.
+
+        `metadata` is up to 4,096 bytes of text. A commit without it clears the stored text.
+        """
         self._call(self._commit(offset, metadata), timeout)
 
     def committed(self, timeout: float = 5.0) -> int | None:
         """The last offset that any owner has committed, or None."""
         return self._call(self._read(), timeout).get("offset")
+
+    def committed_with_metadata(self, timeout: float = 5.0) -> CommittedOffset | None:
+        """Like `committed`, with the metadata of the same commit."""
+        return _parse_offset(self._call(self._read(), timeout))
 
     async def commit_async(self, offset: int, metadata: str = "", timeout: float = 5.0) -> None:
         """`commit` for asyncio."""
@@ -137,6 +152,10 @@ class Guard(Waitable):
     async def committed_async(self, timeout: float = 5.0) -> int | None:
         """`committed` for asyncio."""
         return (await self._call_async(self._read(), timeout)).get("offset")
+
+    async def committed_with_metadata_async(self, timeout: float = 5.0) -> CommittedOffset | None:
+        """`committed_with_metadata` for asyncio."""
+        return _parse_offset(await self._call_async(self._read(), timeout))
 
     def __repr__(self) -> str:
         return f"<Guard {self} token={self.token}>"
@@ -210,6 +229,12 @@ class Guard(Waitable):
             request.is_abandoned = True
             done.cancel()
         return _outcome(request, result, timeout)
+
+
+def _parse_offset(entry: Json) -> CommittedOffset | None:
+    if (offset := entry.get("offset")) is None:
+        return None
+    return CommittedOffset(offset, entry.get("metadata") or "")
 
 
 def _outcome(request: Read | Commit, result: Future[Json | BatonError], timeout: float) -> Json:

@@ -119,6 +119,19 @@ func offsets(ctx context.Context, g *baton.Guard) error {
 	return monthly(ctx, g)
 }
 
+func cursor(ctx context.Context, g *baton.Guard) error {
+	show := func() error {
+		offset, metadata, found, err := g.CommittedWithMetadata(ctx)
+		if found {
+			fmt.Println("cursor", g.Partition(), offset, metadata)
+		} else if err == nil {
+			fmt.Println("cursor", g.Partition(), "none")
+		}
+		return err
+	}
+	return errors.Join(show(), g.Commit(ctx, 1), show(), g.CommitWithMetadata(ctx, 2, "page-é"), show())
+}
+
 func burn(ctx context.Context, g *baton.Guard) error {
 	return repeat(ctx, g, 100*time.Millisecond, func() error {
 		for began := time.Now(); g.Partition() == 0 && time.Since(began) < 10*time.Millisecond; {
@@ -173,7 +186,7 @@ func ending(ctx context.Context, options baton.Options) error {
 var handlers = map[string]baton.Handler{
 	"compute": compute, "step": step, "serve": publish,
 	"loop": loop, "monthly": monthly, "probe": monthly, "blocking": blocking, "hog": hog,
-	"offsets": offsets, "burn": burn, "count": count, "fence": fencing,
+	"offsets": offsets, "cursor": cursor, "burn": burn, "count": count, "fence": fencing,
 	"return": func(context.Context, *baton.Guard) error { return nil },
 	"crash":  func(context.Context, *baton.Guard) error { panic("no configuration") },
 }

@@ -136,6 +136,7 @@ public final class Worker {
       });
       case "serve" -> Serving.publish(guard);
       case "hog" -> hog(guard);
+      case "cursor" -> cursor(guard);
       case "offsets" -> offsets(guard);
       case "burn" -> repeat(guard, TURN, Worker::burn);
       case "count" -> repeat(guard, TURN, g -> g.addLoad(g.partition() == 0 ? 100 : 1));
@@ -212,6 +213,19 @@ public final class Worker {
       print("error", guard.partition(), e.code());
     }
     repeat(guard, MONTH, Worker::use);
+  }
+
+  private static void cursor(Guard guard) {
+    printCursor(guard);
+    guard.commit(1);
+    printCursor(guard);
+    guard.commit(2, "page-\u00e9");
+    printCursor(guard);
+  }
+
+  private static void printCursor(Guard guard) {
+    var last = guard.committedWithMetadata().map(found -> found.offset() + " " + found.metadata());
+    print("cursor", guard.partition(), last.orElse("none"));
   }
 
   private static void closeAtShutdown(Member member) {

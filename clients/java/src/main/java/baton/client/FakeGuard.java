@@ -2,7 +2,7 @@ package baton.client;
 
 import baton.client.internal.Machine;
 import baton.client.internal.Partition;
-import java.util.OptionalLong;
+import java.util.Optional;
 
 /**
  * Lets a unit test call a handler without a server.
@@ -15,7 +15,7 @@ import java.util.OptionalLong;
  */
 public final class FakeGuard {
   private final Guard guard;
-  private volatile OptionalLong offset = OptionalLong.empty();
+  private volatile CommittedOffset last;
 
   private FakeGuard(Place place, long token) {
     guard = new Guard(new Owner(), place, token);
@@ -83,12 +83,12 @@ public final class FakeGuard {
       if (value < 0) {
         throw new BatonException("INVALID_OFFSET", "an offset must not be negative");
       }
-      offset = OptionalLong.of(value);
+      last = new CommittedOffset(value, metadata);
     }
 
     @Override
-    public OptionalLong committed(Place place, long end) {
-      return offset;
+    public Optional<CommittedOffset> committed(Place place, long end) {
+      return Optional.ofNullable(last);
     }
 
     @Override

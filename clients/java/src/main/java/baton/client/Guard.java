@@ -6,6 +6,7 @@ import baton.client.internal.Clock;
 import baton.client.internal.Machine;
 import java.time.Duration;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -27,7 +28,7 @@ public final class Guard {
 
     void commit(Place place, long token, long offset, String metadata, long end);
 
-    OptionalLong committed(Place place, long end);
+    Optional<CommittedOffset> committed(Place place, long end);
 
     Log log();
   }
@@ -199,7 +200,15 @@ public final class Guard {
     commit(offset, "", OFFSET_TIMEOUT);
   }
 
-  /** Like {@link #commit(long)}, with up to 4,096 bytes of text and a custom timeout. */
+  /**
+   * Like {@link #commit(long)}, with up to 4,096 bytes of text. A commit without metadata clears
+   * the stored text.
+   */
+  public void commit(long offset, String metadata) {
+    commit(offset, metadata, OFFSET_TIMEOUT);
+  }
+
+  /** Like {@link #commit(long, String)}, with a custom timeout. */
   public void commit(long offset, String metadata, Duration timeout) {
     // Commits share a request, which one malformed value would fail for all of them.
     if (metadata.getBytes(UTF_8).length > 4_096) {
@@ -210,6 +219,12 @@ public final class Guard {
 
   /** Returns the offset that was committed last, by this owner or an earlier one. */
   public OptionalLong committed() {
+    Optional<CommittedOffset> last = committedWithMetadata();
+    return last.isPresent() ? OptionalLong.of(last.get().offset()) : OptionalLong.empty();
+  }
+
+  /** Like {@link #committed}, with the metadata of the same commit. */
+  public Optional<CommittedOffset> committedWithMetadata() {
     return owner.committed(place, Clock.after(OFFSET_TIMEOUT));
   }
 

@@ -14,7 +14,7 @@ import java.security.SecureRandom;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
-import java.util.OptionalLong;
+import java.util.Optional;
 import java.util.PriorityQueue;
 import java.util.Queue;
 import java.util.concurrent.BlockingQueue;
@@ -101,7 +101,7 @@ final class Lease implements Guard.Owner {
   }
 
   @Override
-  public OptionalLong committed(Place place, long end) {
+  public Optional<CommittedOffset> committed(Place place, long end) {
     return offsets.committed(place, end);
   }
 

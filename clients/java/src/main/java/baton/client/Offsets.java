@@ -14,7 +14,8 @@ import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.OptionalLong;
+import java.util.Objects;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executor;
@@ -97,12 +98,16 @@ final class Offsets {
     }
   }
 
-  OptionalLong committed(Place place, long end) {
+  Optional<CommittedOffset> committed(Place place, long end) {
     if (reads.size() >= BACKLOG_MAX && isWatching.compareAndSet(false, true)) {
       io.execute(this::clearBacklogs);
     }
     Json result = reads.call(new Call(place, null), end);
-    return result.has("offset") ? OptionalLong.of(result.number("offset")) : OptionalLong.empty();
+    if (!result.has("offset")) {
+      return Optional.empty();
+    }
+    String metadata = Objects.requireNonNullElse(result.text("metadata"), "");
+    return Optional.of(new CommittedOffset(result.number("offset"), metadata));
   }
 
   /** The oldest commit of each partition, as far as they fit into a request. */

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import baton.client.internal.Machine;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
+import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.Test;
@@ -25,6 +26,15 @@ class GuardTest {
     assertFalse(guard.isActive());
     guard.commit(guard.check());
     assertEquals(OptionalLong.of(7), guard.committed());
+  }
+
+  @Test
+  void metadataBelongsToOneCommit() {
+    assertEquals(Optional.empty(), guard.committedWithMetadata());
+    guard.commit(1, "cursor");
+    assertEquals(Optional.of(new CommittedOffset(1, "cursor")), guard.committedWithMetadata());
+    guard.commit(2);
+    assertEquals(Optional.of(new CommittedOffset(2, "")), guard.committedWithMetadata());
   }
 
   @Test
