@@ -12,15 +12,19 @@ from typing import Any, Protocol, TypeAlias
 from ._errors import KafkaError
 from ._log import log
 from ._machine import Partition
-from ._positions import ASK_SECONDS, POLL_SECONDS, Position
+from ._positions import ASK_SECONDS, POLL_SECONDS, Bounds, Position, known_timestamp
 
 Assigned: TypeAlias = dict[Partition, Position[Any]]
-Record: TypeAlias = tuple[Partition, int, Any]
+# The partition, the offset, the timestamp and the client's own record.
+Record: TypeAlias = tuple[Partition, int, int | None, Any]
 
 
 class Reader(Protocol):
     def partitions(self, topic: str, wanted: list[int]) -> Collection[int]:
         """The partitions that Kafka has. Raises if it does not answer."""
+
+    def bounds(self, positions: list[Position[Any]]) -> dict[Partition, Bounds]:
+        """Raises if Kafka does not answer."""
 
     def assign(self, positions: Assigned) -> None: ...
 
@@ -51,11 +55,17 @@ class KafkaPython:
             self._consumer.topics()
         return set(self._consumer.partitions_for_topic(topic) or ())
 
+    def bounds(self, positions: list[Position[Any]]) -> dict[Partition, Bounds]:
+        names = [self._name(*position.partition) for position in positions]
+        firsts = _call_with_timeout(self._consumer.beginning_offsets, names)
+        ends = _call_with_timeout(self._consumer.end_offsets, names)
+        return collect_bounds(self._consumer, positions, firsts, ends)
+
     def assign(self, positions: Assigned) -> None:
         self._consumer.assign([self._name(*partition) for partition in positions])
         for partition, position in positions.items():
-            if position.offset is not None:
-                self._consumer.seek(self._name(*partition), position.offset)
+            if (offset := position.take_seek()) is not None:
+                self._consumer.seek(self._name(*partition), offset)
         self._assigned = positions
         self._unstarted = [p for p in positions.values() if p.offset is None]
 
@@ -75,7 +85,20 @@ class KafkaPython:
             return
         for name, records in self._consumer.poll(timeout_ms=int(POLL_SECONDS * 1_000)).items():
             for record in records:
-                yield (name.topic, name.partition), record.offset, record
+                timestamp = known_timestamp(record.timestamp)
+                yield (name.topic, name.partition), record.offset, timestamp, record
+
+
+def collect_bounds(
+    consumer: Any, positions: list[Position[Any]], firsts: dict[Any, int], ends: dict[Any, int]
+) -> dict[Partition, Bounds]:
+    """For kafka-python and aiokafka, whose names of partitions are tuples."""
+    fetching = {position.partition for position in positions if position.is_assigned}
+    bounds = {}
+    for name in firsts.keys() & ends.keys():
+        high = consumer.highwater(name) if name in fetching else None
+        bounds[name] = Bounds(firsts[name], ends[name], -1 if high is None else high)
+    return bounds
 
 
 def _call_with_timeout(method: Any, argument: object) -> Any:
@@ -94,6 +117,9 @@ class Confluent:
 
     # Makes the consumer apply `auto.offset.reset` without asking a group coordinator.
     OUT_OF_RANGE = 1 << 62
+    # The timestamps that ask Kafka for the ends of a partition.
+    EARLIEST = -2
+    LATEST = -1
     # The consumer reports these as messages, and retries forever or stops fetching.
     LASTING_ERRORS = frozenset(
         (
@@ -127,6 +153,17 @@ class Confluent:
             raise KafkaError(f"topic {topic}: {found.error.str()}")
         return set(found.partitions)
 
+    def bounds(self, positions: list[Position[Any]]) -> dict[Partition, Bounds]:
+        firsts = self._offsets_at(self.EARLIEST, positions)
+        ends = self._offsets_at(self.LATEST, positions)
+        bounds = {}
+        for position in positions:
+            name = position.partition
+            # The cache can be from an earlier grant, until the consumer has had time to fetch.
+            high = self._cached_end(position) if self._reading.get(name) is position else -1
+            bounds[name] = Bounds(firsts.get(name, -1), ends.get(name, -1), high)
+        return bounds
+
     def assign(self, positions: Assigned) -> None:
         self._wanted = positions
         self._unstarted = [p for p in positions.values() if p.offset is None]
@@ -148,12 +185,18 @@ class Confluent:
         if message is None:
             return
         if (error := message.error()) is None:
-            yield (message.topic(), message.partition()), message.offset(), message
+            timestamp = known_timestamp(message.timestamp()[1])
+            yield (message.topic(), message.partition()), message.offset(), timestamp, message
         elif error.fatal() or error.name() in self.LASTING_ERRORS:
             raise KafkaError(f"{error.name()}: {error.str()}")
         elif error.name() not in ("_PARTITION_EOF", self._last_error):
             self._last_error = error.name()
             log.warning("Kafka: %s", error)
+
+    def _offsets_at(self, timestamp: int, positions: list[Position[Any]]) -> dict[Partition, int]:
+        names = [self._name(*position.partition, timestamp) for position in positions]
+        found = self._consumer.offsets_for_times(names, timeout=ASK_SECONDS)
+        return {(name.topic, name.partition): name.offset for name in found if name.error is None}
 
     def _cached_end(self, position: Position[Any]) -> int:
         """Negative until a fetch has succeeded."""
@@ -165,15 +208,19 @@ class Confluent:
         now = time.monotonic()
         first = {p.partition: p for p in self._unstarted if now < p.since + ASK_SECONDS}
         reading = first or self._wanted
-        old = [name for name, p in self._reading.items() if reading.get(name) is not p]
-        new = [p for name, p in reading.items() if self._reading.get(name) is not p]
+        kept = {n for n, p in reading.items() if self._reading.get(n) is p and not p.needs_seek}
+        old = [name for name in self._reading if name not in kept]
+        new = {name: p.take_seek() for name, p in reading.items() if name not in kept}
         if old:
             self._consumer.incremental_unassign([self._name(*partition) for partition in old])
         if new:
             self._consumer.incremental_assign(
                 [
-                    self._name(*p.partition, self.OUT_OF_RANGE if p.offset is None else p.offset)
-                    for p in new
+                    self._name(*name, self.OUT_OF_RANGE if offset is None else offset)
+                    for name, offset in new.items()
                 ]
             )
         self._reading = dict(reading)
+        # Those that wait will be assigned at the right offset.
+        for position in self._wanted.values():
+            position.needs_seek = False

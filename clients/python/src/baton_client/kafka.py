@@ -11,7 +11,7 @@ from __future__ import annotations
 import inspect
 import threading
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
@@ -53,7 +53,8 @@ def consume(
 
     A partition resumes at the offset that its last owner stored. If there is no stored offset, the
     consumer's `auto.offset.reset` applies. If `handle` raises or the consumer keeps failing,
-    `consume` raises, and the next owner gets the record again.
+    `consume` raises, and the next owner gets the record again. A partition fails if its stored
+    offset provably belongs to an earlier topic of the same name.
     """
     _calls.check_handler(handle)
     refuse_prepare(options)
@@ -66,18 +67,19 @@ def consume(
             asked = stop or signals
             while not asked.is_set() and not member.wait(0):
                 _prepare(reader, positions)
-                for partition, offset, record in reader.poll():
+                for partition, offset, timestamp, record in reader.poll():
                     if asked.is_set():
                         break
                     if (position := positions.assigned.get(partition)) is not None:
-                        _handle(position, offset, partial(handle, record, position.guard))
+                        call = partial(handle, record, position.guard)
+                        _handle(position, offset, timestamp, call)
                     positions.progress()
                 positions.progress()
 
 
 def _hold(positions: Positions[_Lock], guard: Guard) -> None:
     """The member's handler. It returns when no record of the partition is in work."""
-    position = Position[_Lock](guard, guard.committed(), threading.Lock())
+    position = Position[_Lock](guard, guard.committed_with_metadata(), threading.Lock())
     positions.add(position)
     try:
         while guard.wait(COMMIT_SECONDS):
@@ -90,9 +92,9 @@ def _hold(positions: Positions[_Lock], guard: Guard) -> None:
 
 
 def _commit(position: Position[_Lock]) -> None:
-    if (offset := position.offset) is not None and offset != position.stored:
-        with position.storing(offset):
-            position.guard.commit(offset)
+    if (progress := position.unstored()) is not None:
+        with position.storing(progress.offset):
+            position.guard.commit(progress.offset, progress.metadata)
 
 
 def _prepare(reader: Reader, positions: Positions[_Lock]) -> None:
@@ -100,6 +102,12 @@ def _prepare(reader: Reader, positions: Positions[_Lock]) -> None:
         with positions.asking():
             wanted = [number for name, number in positions.assigned if name == topic]
             positions.compare(topic, reader.partitions(topic, wanted))
+    if due := positions.due_reviews():
+        bounds = {}
+        # The record is reread anyway, and the question is asked again later.
+        with suppress(Exception):
+            bounds = reader.bounds(due)
+        positions.review(due, bounds)
     if positions.has_changed():
         reader.assign(positions.assigned)
     for position, offset in reader.starts():
@@ -113,11 +121,15 @@ def _start_at(position: Position[_Lock], offset: int) -> None:
             position.guard.commit(offset)
 
 
-def _handle(position: Position[_Lock], offset: int, call: Callable[[], object]) -> None:
+def _handle(
+    position: Position[_Lock], offset: int, timestamp: int | None, call: Callable[[], object]
+) -> None:
+    if not position.admit(offset, timestamp):
+        return
     with position.lock:
         _start_at(position, offset)
         if position.is_readable:
-            with position.handling(offset):
+            with position.handling(offset, timestamp):
                 result = position.guard._cpu.run_job(call)
                 if inspect.isawaitable(result):
                     raise InvalidSetting(_IS_ASYNC)

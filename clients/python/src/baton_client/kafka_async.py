@@ -10,7 +10,7 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from . import _calls, _cpu
+from . import _calls, _cpu, _positions, _readers
 from ._errors import KafkaError
 from ._guard import Guard
 from ._log import default_logging
@@ -51,14 +51,15 @@ async def consume(
                     position = positions.assigned.get((record.topic, record.partition))
                     if position is not None:
                         call = partial(handle, record, position.guard)
-                        await _handle(position, record.offset, call)
+                        timestamp = _positions.known_timestamp(record.timestamp)
+                        await _handle(position, record.offset, timestamp, call)
                     positions.progress()
                 positions.progress()
 
 
 async def _hold(positions: Positions[asyncio.Lock], guard: Guard) -> None:
     """The member's handler. It returns when no record of the partition is in work."""
-    position = Position(guard, await guard.committed_async(), asyncio.Lock())
+    position = Position(guard, await guard.committed_with_metadata_async(), asyncio.Lock())
     positions.add(position)
     try:
         while await guard.wait_async(COMMIT_SECONDS):
@@ -75,9 +76,9 @@ async def _hold(positions: Positions[asyncio.Lock], guard: Guard) -> None:
 
 
 async def _commit(position: Position[asyncio.Lock]) -> None:
-    if (offset := position.offset) is not None and offset != position.stored:
-        with position.storing(offset):
-            await position.guard.commit_async(offset)
+    if (progress := position.unstored()) is not None:
+        with position.storing(progress.offset):
+            await position.guard.commit_async(progress.offset, progress.metadata)
 
 
 async def _prepare(consumer: Any, positions: Positions[asyncio.Lock]) -> None:
@@ -85,13 +86,19 @@ async def _prepare(consumer: Any, positions: Positions[asyncio.Lock]) -> None:
         with positions.asking():
             found = await asyncio.wait_for(_partitions(consumer, topic), ASK_SECONDS)
             positions.compare(topic, found)
+    if due := positions.due_reviews():
+        bounds = {}
+        # The record is reread anyway, and the question is asked again later.
+        with suppress(Exception):
+            bounds = await asyncio.wait_for(_bounds(consumer, due), ASK_SECONDS)
+        positions.review(due, bounds)
     name: Any = import_module("aiokafka").TopicPartition
     if positions.has_changed():
         # This consumer forgets all positions.
         consumer.assign([name(*partition) for partition in positions.assigned])
         for partition, position in positions.assigned.items():
-            if position.offset is not None:
-                consumer.seek(name(*partition), position.offset)
+            if (offset := position.take_seek()) is not None:
+                consumer.seek(name(*partition), offset)
     with suppress(asyncio.TimeoutError):
         for partition, position in positions.assigned.items():
             if position.offset is None and position.is_readable:
@@ -106,6 +113,16 @@ async def _partitions(consumer: Any, topic: str) -> set[int]:
     if not await consumer._client.force_metadata_update():
         raise KafkaError("no broker returned metadata")
     return set(consumer.partitions_for_topic(topic) or ())
+
+
+async def _bounds(
+    consumer: Any, due: list[Position[asyncio.Lock]]
+) -> dict[Partition, _positions.Bounds]:
+    name: Any = import_module("aiokafka").TopicPartition
+    names = [name(*position.partition) for position in due]
+    firsts = await consumer.beginning_offsets(names)
+    ends = await consumer.end_offsets(names)
+    return _readers.collect_bounds(consumer, due, firsts, ends)
 
 
 async def _poll(consumer: Any, positions: Positions[asyncio.Lock]) -> list[Any]:
@@ -123,12 +140,14 @@ async def _start_at(position: Position[asyncio.Lock], offset: int) -> None:
 
 
 async def _handle(
-    position: Position[asyncio.Lock], offset: int, call: Callable[[], object]
+    position: Position[asyncio.Lock], offset: int, timestamp: int | None, call: Callable[[], object]
 ) -> None:
+    if not position.admit(offset, timestamp):
+        return
     async with position.lock:
         await _start_at(position, offset)
         if position.is_readable:
-            with position.handling(offset):
+            with position.handling(offset, timestamp):
                 cpu = position.guard._cpu
                 result = cpu.run_job(call)
                 while inspect.isawaitable(result):
