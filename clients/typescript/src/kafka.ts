@@ -1,10 +1,20 @@
 // Reads the partitions of this process from Kafka. Baton owns the group, and any client reads.
 //
 // Offsets are stored in Baton under the token of the partition: a former owner cannot move them.
+//
+// A partition resumes by rereading the last record that was handled. If Kafka has another record at
+// that offset, or ends before it, the offset belongs to an earlier topic of the same name. A record
+// that retention or compaction has deleted proves nothing.
 import { describe, invalidSetting, Lost } from './errors.js';
 import { sleep, type Guard } from './guard.js';
 import { Health } from './kafka/health.js';
 import { KafkaJsReader, type KafkaJs } from './kafka/kafkajs.js';
+import {
+  formatLastRecord,
+  parseLastRecord,
+  recreatedError,
+  timestampOf,
+} from './kafka/last-record.js';
 import { RdKafkaReader, type RdKafka } from './kafka/rdkafka.js';
 import { kafkaError, type Position, type Reader, type Sink } from './kafka/reader.js';
 import { Member } from './member.js';
@@ -29,7 +39,7 @@ export interface ConsumeOptions extends Options {
 interface Reading extends Position {
   /** The record that is being handled. */
   working?: Promise<boolean>;
-  /** Why the start could not be stored. No record is handled then. */
+  /** Why the partition cannot be read. No record is handled then. */
   failure?: { error: unknown } | undefined;
   isRemoved?: boolean;
 }
@@ -40,7 +50,8 @@ interface Reading extends Position {
  *
  * A partition continues at its stored offset. Without one, its start is stored before the first
  * record is handled. If `handle` throws, `consume` rejects, and the next owner gets the record again.
- * If the client cannot recover from an error, `consume` rejects with KAFKA_ERROR.
+ * If the client cannot recover from an error, `consume` rejects with KAFKA_ERROR. A partition fails
+ * if its stored offset provably belongs to an earlier topic of the same name.
  *
  * Pass a connected consumer. A kafkajs consumer must also be subscribed, with a group id that is
  * unique to this process.
@@ -135,8 +146,13 @@ class Consumption {
         throw error;
       });
       if (hasToStop(guard)) return;
-      const offset = (await guard.committed()) ?? (await this.#storeStart(guard));
-      if (guard.active) await this.#read({ guard, offset });
+      const stored = await guard.committedWithMetadata();
+      const offset = stored?.offset ?? (await this.#storeStart(guard));
+      const last = stored && parseLastRecord(stored);
+      // Fetching a deleted record would make the client apply `auto.offset.reset`.
+      const bounds = last && (await this.#reader.bounds?.(guard));
+      const isRereading = last !== undefined && (bounds?.first ?? -1) <= last.offset;
+      if (guard.active) await this.#read({ guard, offset, last, isRereading });
     } finally {
       this.#guards.delete(guard);
     }
@@ -156,7 +172,7 @@ class Consumption {
       const next = position.offset;
       if (next === undefined || next === stored) return;
       try {
-        await guard.commit(next);
+        await guard.commit(next, { metadata: formatLastRecord(position.last) });
         stored = next;
       } catch (error) {
         if (!(error instanceof Lost))
@@ -166,6 +182,7 @@ class Consumption {
     this.#reader.add(position);
     try {
       while (await sleep(COMMIT_MS, guard.signal)) {
+        if (position.isRereading) await this.#review(position);
         if (position.failure) throw position.failure.error;
         await this.#health.require(guard);
         if (position.offset === undefined) this.#health.warn(UNKNOWN_START);
@@ -179,11 +196,51 @@ class Consumption {
     }
   }
 
+  /** Stops waiting for a reread record that Kafka does not have. */
+  async #review(position: Reading): Promise<void> {
+    const bounds = await this.#reader.bounds?.(position.guard);
+    const { last } = position;
+    if (!bounds || !last || !position.isRereading) return;
+    const isShort = (end: number): boolean => end >= 0 && end <= last.offset;
+    if (bounds.first > last.offset) {
+      position.isRereading = false;
+      this.#reader.add(position);
+    } else if (isShort(bounds.end) && isShort(bounds.highWatermark)) {
+      this.#failAsRecreated(position, `it ends before offset ${last.offset}`);
+    }
+  }
+
+  /** Whether a fetched record is to be handled. Fails the partition if it is a new topic's. */
+  #admit(position: Reading, offset: number, record: unknown): boolean {
+    const { last, isRereading } = position;
+    if (!last) return true;
+    position.isRereading = false;
+    if (offset < last.offset) {
+      // Only an offset beyond the end makes a client go back.
+      this.#failAsRecreated(position, `it ends before offset ${last.offset}`);
+    } else if (
+      offset === last.offset &&
+      (timestampOf(record) ?? last.timestamp) !== last.timestamp
+    ) {
+      this.#failAsRecreated(position, `offset ${last.offset} has another record`);
+    } else if (isRereading && offset > last.offset + 1) {
+      // If `last` was deleted, `auto.offset.reset` may have skipped records that exist.
+      this.#reader.add(position);
+      return false;
+    }
+    return offset > last.offset;
+  }
+
+  #failAsRecreated(position: Reading, proof: string): void {
+    position.failure = { error: recreatedError(this.#member.group, position.guard, proof) };
+  }
+
   #receive(position: Reading, offset: number, record: unknown): Promise<boolean> {
     // Each of these is final, so no record is handled after one that was dropped.
     if (position.isRemoved || position.failure || this.#failure || hasToStop(position.guard)) {
       return Promise.resolve(false);
     }
+    if (!this.#admit(position, offset, record)) return Promise.resolve(!position.failure);
     this.#isHandling = true;
     const slow = setTimeout(() => {
       position.guard.warn(
@@ -206,9 +263,15 @@ class Consumption {
       position.failure = await attempt(() => guard.commit(offset));
       if (position.failure || hasToStop(guard)) return false;
     }
+    // `handle` may change the record.
+    const timestamp = timestampOf(record);
     const failure = await attempt(() => this.handle(record, guard));
-    if (!failure) position.offset = offset + 1;
-    else if (guard.active || !isCancellation(failure.error, guard)) this.#fail(failure.error);
+    if (!failure) {
+      position.offset = offset + 1;
+      position.last = timestamp === undefined ? undefined : { offset, timestamp };
+    } else if (guard.active || !isCancellation(failure.error, guard)) {
+      this.#fail(failure.error);
+    }
     return !failure;
   }
 }

@@ -86,3 +86,8 @@ export function list(partitions: Grant[]): string {
 export function printable(text: string): string {
   return text.replace(/\p{Cc}/gu, ' ');
 }
+
+/** Quotes a name for a command that the user may copy. @internal */
+export function shellWord(name: string): string {
+  return /^[\w@%+=:,./-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`;
+}

@@ -3,6 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { BatonError, codeOf, describe, invalidSetting, NotOwner } from './errors.js';
 import { partitionOf, type Hash } from './hash.js';
 import { ATTEMPT_MS, Client, groupPath, noAnswer, type Failure } from './http.js';
+import { shellWord } from './log.js';
 import { checkConnection, checkKey, httpSettings, isTopic, type Connection } from './options.js';
 
 /** Outlasts the session of an owner that has crashed. */
@@ -271,11 +272,6 @@ export class Router {
     for (const route of routes) this.#table.set(route.key ?? route.partition, route);
     this.#partitions = partitions;
   }
-}
-
-/** Quotes a name for a command that the user may copy. */
-function shellWord(name: string): string {
-  return /^[\w@%+=:,./-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`;
 }
 
 function deadlineOf(timeout = TIMEOUT_MS): number {

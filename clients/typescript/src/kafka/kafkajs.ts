@@ -1,10 +1,12 @@
 // Reads with kafkajs. It has no `assign`, so its consumer is the only member of a group in Kafka,
 // gets all partitions, and pauses those of other processes.
 import { key } from '../machine/partition.js';
-import type { Position, Reader, Sink } from './reader.js';
+import { firstFetch, type Position, type Reader, type Sink } from './reader.js';
 
 /** The consumer restarts to look for new partitions after this time, then after twice as long. */
 const REFRESH_MS = 5_000;
+/** Of a broker's fetches after a reset, the second begins after it, and the third waits for `handle`. */
+const FETCHES_AFTER_RESET = 3;
 
 /** The consumer of kafkajs. */
 export interface KafkaJs<R> {
@@ -13,7 +15,13 @@ export interface KafkaJs<R> {
     eachMessage: (payload: { topic: string; partition: number; message: R }) => Promise<void>;
   }): Promise<void>;
   on(
-    event: 'consumer.group_join' | 'consumer.crash' | 'consumer.stop' | 'consumer.fetch',
+    event:
+      | 'consumer.group_join'
+      | 'consumer.crash'
+      | 'consumer.stop'
+      | 'consumer.fetch'
+      | 'consumer.fetch_start'
+      | 'consumer.network.request',
     listener: (event: { payload: unknown }) => void,
   ): () => void;
   pause(topics: { topic: string; partitions?: number[] }[]): void;
@@ -27,6 +35,10 @@ export class KafkaJsReader<R extends { offset: string | number }> implements Rea
   readonly #owned = new Map<string, Position>();
   /** The first record of each partition that was fetched and not handled. */
   readonly #missed = new Map<string, number>();
+  /** For each broker, the number of fetches since the last reset of an offset. */
+  readonly #fetches = new Map<number, number>();
+  /** The positions that were rereading at that reset. */
+  #suspects: Position[] = [];
   #hasJoined = false;
   #joinedAt = 0;
   #refreshes = 0;
@@ -82,8 +94,18 @@ export class KafkaJsReader<R extends { offset: string | number }> implements Rea
               (payload as { memberAssignment: Record<string, number[]> }).memberAssignment,
             );
           }),
-          consumer.on('consumer.fetch', () => {
-            if (this.#hasJoined) sink.recovered();
+          consumer.on('consumer.fetch', ({ payload }) => {
+            if (!this.#hasJoined) return;
+            sink.recovered();
+            this.#countFetch((payload as { nodeId: number }).nodeId);
+          }),
+          consumer.on('consumer.fetch_start', ({ payload }) => {
+            const { nodeId } = payload as { nodeId: number };
+            if (!this.#fetches.has(nodeId)) this.#fetches.set(nodeId, 0);
+          }),
+          // Without `autoCommit`, the client commits only to reset an offset that is out of range.
+          consumer.on('consumer.network.request', ({ payload }) => {
+            if ((payload as { apiName: string }).apiName === 'OffsetCommit') this.#noteReset();
           }),
           consumer.on('consumer.stop', () => {
             this.#hasJoined = false;
@@ -111,9 +133,33 @@ export class KafkaJsReader<R extends { offset: string | number }> implements Rea
     const topics = Object.entries(assignment);
     this.#hasJoined = true;
     this.#joinedAt = performance.now();
+    this.#fetches.clear();
+    this.#suspects = [];
     this.consumer.pause(topics.map(([topic]) => ({ topic })));
     for (const position of this.#owned.values()) this.#resume(position);
     this.sink.layout(new Map(topics.map(([topic, partitions]) => [topic, new Set(partitions)])));
+  }
+
+  /** The client does not say which partition it has reset. */
+  #noteReset(): void {
+    this.#suspects = [...this.#owned.values()].filter(({ isRereading }) => isRereading);
+    for (const broker of this.#fetches.keys()) this.#fetches.set(broker, 0);
+  }
+
+  /**
+   * A reread record that has not arrived some fetches after a reset does not exist. The client may
+   * now be waiting at the end, behind records that were not handled.
+   */
+  #countFetch(broker: number): void {
+    if (this.#suspects.length === 0) return;
+    this.#fetches.set(broker, (this.#fetches.get(broker) ?? 0) + 1);
+    if (Math.min(...this.#fetches.values()) < FETCHES_AFTER_RESET) return;
+    for (const position of this.#suspects.splice(0)) {
+      if (!position.isRereading || this.#owned.get(position.guard.toString()) !== position)
+        continue;
+      position.isRereading = false;
+      this.#resume(position);
+    }
   }
 
   async #receive(payload: { topic: string; partition: number; message: R }): Promise<void> {
@@ -124,7 +170,9 @@ export class KafkaJsReader<R extends { offset: string | number }> implements Rea
     if (!isHandled && !this.#missed.has(name)) this.#missed.set(name, offset);
   }
 
-  #resume({ guard: { topic, partition }, offset }: Position): void {
+  #resume(position: Position): void {
+    const { topic, partition } = position.guard;
+    const offset = firstFetch(position);
     // A seek also makes the client drop what it has fetched.
     if (offset !== undefined) this.consumer.seek({ topic, partition, offset: String(offset) });
     this.consumer.resume([{ topic, partitions: [partition] }]);

@@ -2,15 +2,25 @@
 import { codeOf, describe } from '../errors.js';
 import { sleep, type Guard } from '../guard.js';
 import { key } from '../machine/partition.js';
-import { kafkaError, type Position, type Reader, type Sink } from './reader.js';
+import {
+  firstFetch,
+  kafkaError,
+  type Bounds,
+  type Position,
+  type Reader,
+  type Sink,
+} from './reader.js';
 
 const REQUEST_MS = 5_000;
 const METADATA_MS = 10_000;
 const IDLE_MS = 50;
-/** The timestamps that ask Kafka for an end of a partition, by `auto.offset.reset`. */
+/** The timestamps that ask Kafka for the ends of a partition. */
+const EARLIEST = -2;
+const LATEST = -1;
+/** By `auto.offset.reset`. */
 const ENDS: Record<string, number> = {
-  ...{ smallest: -2, earliest: -2, beginning: -2 },
-  ...{ largest: -1, latest: -1, end: -1 },
+  ...{ smallest: EARLIEST, earliest: EARLIEST, beginning: EARLIEST },
+  ...{ largest: LATEST, latest: LATEST, end: LATEST },
 };
 /**
  * Errors that librdkafka recovers from, or that concern its group, which is not used: broken
@@ -40,14 +50,35 @@ export interface RdKafka<R> {
   offsetsForTimes(partitions: Offset[], timeout: number, done: Done<Offset[]>): unknown;
 }
 
+/** Looks up an offset of many partitions in one request. */
+class Lookup {
+  #next: { places: Place[]; found: Promise<Map<string, number>> } | undefined;
+
+  constructor(private readonly ask: (places: Place[]) => Promise<Map<string, number>>) {}
+
+  async find(guard: Guard): Promise<number | undefined> {
+    if (!this.#next) {
+      const places: Place[] = [];
+      const found = sleep(IDLE_MS, new AbortController().signal).then(() => {
+        this.#next = undefined;
+        return this.ask(places);
+      });
+      this.#next = { places, found };
+    }
+    this.#next.places.push({ topic: guard.topic, partition: guard.partition });
+    return (await this.#next.found).get(guard.toString());
+  }
+}
+
 /** @internal */
 export class RdKafkaReader<R extends { offset: string | number }> implements Reader {
   readonly #assigned = new Map<string, Position>();
   /** They wait for the end of the running poll, so that each record belongs to one known grant. */
   readonly #changes = new Map<string, Position | undefined>();
   readonly #codes = new Set<unknown>();
-  /** The partitions whose start is looked up next, in one request. */
-  #lookup: { places: Place[]; found: Promise<Map<string, number>> } | undefined;
+  readonly #starts = new Lookup((places) => this.#findStarts(places));
+  readonly #firsts = new Lookup((places) => this.#offsetsAt(EARLIEST, places));
+  readonly #ends = new Lookup((places) => this.#offsetsAt(LATEST, places));
 
   constructor(
     private readonly consumer: RdKafka<R>,
@@ -56,18 +87,16 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
   ) {}
 
   async start(guard: Guard): Promise<number> {
-    if (!this.#lookup) {
-      const places: Place[] = [];
-      const found = sleep(IDLE_MS, new AbortController().signal).then(() => {
-        this.#lookup = undefined;
-        return this.#findStarts(places);
-      });
-      this.#lookup = { places, found };
-    }
-    this.#lookup.places.push({ topic: guard.topic, partition: guard.partition });
-    const offset = (await this.#lookup.found).get(guard.toString());
+    const offset = await this.#starts.find(guard);
     if (offset === undefined) throw kafkaError('Kafka did not report the partition start offset');
     return offset;
+  }
+
+  async bounds(guard: Guard): Promise<Bounds> {
+    const [first = -1, end = -1] = await Promise.all(
+      [this.#firsts, this.#ends].map((lookup) => lookup.find(guard).catch(() => undefined)),
+    );
+    return { first, end, highWatermark: this.#highWatermark(guard) };
   }
 
   add(position: Position): void {
@@ -111,9 +140,23 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
     });
     if (!record) return false;
     const { topic, partition, offset } = record as unknown as Offset;
-    const position = this.#assigned.get(key(topic, partition));
+    const name = key(topic, partition);
+    const position = this.#changes.has(name) ? undefined : this.#assigned.get(name);
     if (position) await this.sink.receive(position, offset, record);
     return true;
+  }
+
+  /** The client's cache can be from an earlier grant, until it has had time to fetch. */
+  #highWatermark(guard: Guard): number {
+    if (this.#assigned.get(guard.toString())?.guard !== guard) return -1;
+    const consumer = this.consumer as {
+      getWatermarkOffsets?(topic: string, partition: number): { highOffset?: number };
+    };
+    try {
+      return consumer.getWatermarkOffsets?.(guard.topic, guard.partition).highOffset ?? -1;
+    } catch {
+      return -1;
+    }
   }
 
   /** Once for each code: the messages differ by their timings. */
@@ -128,9 +171,10 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
       const former = this.#assigned.get(name)?.guard;
       if (former) removed.push({ topic: former.topic, partition: former.partition });
       this.#assigned.delete(name);
-      if (position?.offset === undefined) continue;
+      const offset = position && firstFetch(position);
+      if (!position || offset === undefined) continue;
       const { topic, partition } = position.guard;
-      added.push({ topic, partition, offset: position.offset });
+      added.push({ topic, partition, offset });
       this.#assigned.set(name, position);
     }
     this.#changes.clear();
@@ -141,31 +185,28 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
   /** As librdkafka would: the offset of its `group.id` in Kafka, or else `auto.offset.reset`. */
   async #findStarts(places: Place[]): Promise<Map<string, number>> {
     const { consumer } = this;
-    const starts = new Map<string, number>();
-    const note = (offsets: Offset[]): void => {
-      for (const { topic, partition, offset } of offsets) {
-        if (offset >= 0) starts.set(key(topic, partition), offset);
-      }
-    };
-    await call<Offset[]>((done) => consumer.committed(places, REQUEST_MS, done)).then(
-      note,
-      (error: unknown) => {
-        this.sink.warn(
-          `cannot read the offsets of group.id, so auto.offset.reset applies: ${describe(error)}`,
-        );
-      },
-    );
+    const committed = await call<Offset[]>((done) =>
+      consumer.committed(places, REQUEST_MS, done),
+    ).catch((error: unknown) => {
+      this.sink.warn(
+        `cannot read the offsets of group.id, so auto.offset.reset applies: ${describe(error)}`,
+      );
+      return [];
+    });
+    const starts = byPartition(committed);
     const rest = places.filter(({ topic, partition }) => !starts.has(key(topic, partition)));
     if (rest.length === 0) return starts;
-    const offset = this.#resetTimestamp();
-    const times = rest.map((place) => ({ ...place, offset }));
-    await call<Offset[]>((done) => consumer.offsetsForTimes(times, REQUEST_MS, done)).then(
-      note,
-      (error: unknown) => {
-        throw kafkaError('Kafka did not report the partition start offset', error);
-      },
+    const resets = await this.#offsetsAt(this.#resetTimestamp(), rest).catch((error: unknown) => {
+      throw kafkaError('Kafka did not report the partition start offset', error);
+    });
+    return new Map([...starts, ...resets]);
+  }
+
+  async #offsetsAt(timestamp: number, places: Place[]): Promise<Map<string, number>> {
+    const times = places.map((place) => ({ ...place, offset: timestamp }));
+    return byPartition(
+      await call((done) => this.consumer.offsetsForTimes(times, REQUEST_MS, done)),
     );
-    return starts;
   }
 
   #resetTimestamp(): number {
@@ -200,6 +241,12 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
       }
     } while (await sleep(METADATA_MS, signal));
   }
+}
+
+/** Leaves out the partitions for which Kafka has no offset. */
+function byPartition(offsets: Offset[]): Map<string, number> {
+  const known = offsets.filter(({ offset }) => offset >= 0);
+  return new Map(known.map(({ topic, partition, offset }) => [key(topic, partition), offset]));
 }
 
 function call<T>(start: (done: Done<T>) => unknown): Promise<T> {
