@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"strconv"
 	"time"
 
 	"baton/internal/transport"
@@ -20,8 +21,9 @@ const (
 // Keys changes and lists the keys of a group, in a program that need not be a member. Each change
 // is atomic, and is retried for 30 s or until its context is done. Keys is safe for concurrent use.
 type Keys struct {
-	client *transport.Client
-	path   string
+	client  *transport.Client
+	path    string
+	restore bool
 }
 
 // A KeysChange says what a change did. Each list has the first 1,000 names.
@@ -56,10 +58,23 @@ func NewKeys(group string, connection Connection) (*Keys, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Keys{client, transport.GroupPath(group) + "/keys"}, nil
+	return &Keys{client, transport.GroupPath(group) + "/keys", true}, nil
 }
 
-// Add adds keys, and creates the group if necessary.
+// WithRestore returns a Keys that shares k's connections. By default, a key that is added within a
+// day of its removal gets its offset, weight and suspension back. With false, it starts fresh.
+func (k *Keys) WithRestore(restore bool) *Keys {
+	changed := *k
+	changed.restore = restore
+	return &changed
+}
+
+// restoreQuery is always sent, because the default of Baton 0.8 is false.
+func (k *Keys) restoreQuery() string {
+	return "?restore=" + strconv.FormatBool(k.restore)
+}
+
+// Add adds keys, and creates the group if necessary. It restores removed keys: see [Keys.WithRestore].
 func (k *Keys) Add(ctx context.Context, names ...string) (KeysChange, error) {
 	return k.add(ctx, nil, names)
 }
@@ -78,19 +93,20 @@ func (k *Keys) add(ctx context.Context, weight *int, names []string) (KeysChange
 	for i, name := range names {
 		keys[i] = key{name, weight}
 	}
-	return k.change(ctx, http.MethodPatch, "", map[string]any{"add": keys}, names)
+	return k.change(ctx, http.MethodPatch, k.restoreQuery(), map[string]any{"add": keys}, names)
 }
 
-// Remove removes keys with their offsets. Unknown names are ignored.
+// Remove removes keys, which can be restored for a day. Unknown names are ignored.
 func (k *Keys) Remove(ctx context.Context, names ...string) (KeysChange, error) {
 	return k.change(ctx, http.MethodPatch, "", map[string]any{"remove": append([]string{}, names...)}, names)
 }
 
-// Replace replaces all keys. Removing more than half of them needs force.
+// Replace replaces all keys. Removing more than half of them needs force. It restores removed keys,
+// as [Keys.Add] does.
 func (k *Keys) Replace(ctx context.Context, names []string, force bool) (KeysChange, error) {
-	query := ""
+	query := k.restoreQuery()
 	if force {
-		query = "?force=true"
+		query += "&force=true"
 	}
 	return k.change(ctx, http.MethodPut, query, map[string]any{"keys": append([]string{}, names...)}, names)
 }

@@ -4,7 +4,8 @@ import { appendFileSync, existsSync, open, openSync } from 'node:fs';
 import { readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { BatonError, Lost, Member, NotOwner, partitionOf, Router, run, sleep } from 'baton-client';
+import { BatonError, Keys, Lost, Member, NotOwner, partitionOf, Router } from 'baton-client';
+import { run, sleep } from 'baton-client';
 import { consume } from 'baton-client/kafka';
 import { fence, fenced, register } from 'baton-client/postgres';
 
@@ -211,6 +212,13 @@ function printRecord(record, guard) {
   print('record', guard.partition, record.offset, record.value);
 }
 
+async function changeKeys(request) {
+  const [group, method, fresh] = request.split(':');
+  const names = method === 'replace' ? ['acme', 'bolt'] : ['acme'];
+  const change = new Keys(group)[method](names, fresh && { restore: false });
+  print('changed', request, await change.then(() => 'ok', codeOf));
+}
+
 async function probe(handler) {
   const stop = new AbortController();
   process.on('SIGTERM', () => stop.abort());
@@ -340,6 +348,7 @@ try {
   if (name === 'probe') await probe(handler);
   else if (name === 'serve') await serve(handler);
   else if (name === 'ready') await reportReadiness(handler);
+  else if (name === 'keys') await Promise.all(env.CHANGES.split(' ').map(changeKeys));
   else if (name === 'ending') await ending();
   else if (name === 'warm') await run(handler, { ...options, prepare, discard });
   else if (name !== 'kafka') await run(handler, options);

@@ -9,8 +9,10 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from importlib import import_module
 from pathlib import Path
+from typing import Any
 
 import baton_client as baton
 from baton_client import kafka, postgres
@@ -335,6 +337,28 @@ def read_kafka():
     kafka.consume(consumer, handle, **OPTIONS)
 
 
+def plan_change(request: str, suffix: str = "") -> Callable[[], Any]:
+    """The call for one word of CHANGES. `suffix` chooses the variant of the method."""
+    group, method, *flags = request.split(":")
+    options = seconds("timeout", "TIMEOUT_MS") | ({"restore": False} if flags else {})
+    names = ["acme", "bolt"] if method == "replace" else ["acme"]
+    return partial(getattr(baton.Keys(group), method + suffix), names, **options)
+
+
+@contextmanager
+def reporting_change(request: str) -> Iterator[None]:
+    try:
+        yield
+        say("changed", request, "ok")
+    except baton.BatonError as error:
+        say("changed", request, error.code)
+
+
+def change_keys(request: str) -> None:
+    with reporting_change(request):
+        plan_change(request)()
+
+
 def probe(member):
     """Yields between two looks at the member, until SIGTERM."""
     stop, last = [], None
@@ -481,6 +505,9 @@ if __name__ == "__main__":
     with exiting_on_error():
         if sys.argv[1] == "kafka":
             read_kafka()
+        elif sys.argv[1] == "keys":
+            for request in os.environ["CHANGES"].split():
+                threading.Thread(target=change_keys, args=[request]).start()
         elif sys.argv[1] == "warm":
             baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
         elif sys.argv[1] == "ready":

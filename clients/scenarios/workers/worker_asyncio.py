@@ -5,6 +5,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from importlib import import_module
 
@@ -181,6 +182,16 @@ async def read_kafka():
         await kafka_async.consume(consumer, handle, **OPTIONS)
 
 
+async def change_keys() -> None:
+    async def change(request: str) -> None:
+        with plain.reporting_change(request):
+            await plain.plan_change(request, "_async")()
+
+    requests = os.environ["CHANGES"].split()
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(len(requests)))
+    await asyncio.gather(*map(change, requests))
+
+
 async def probe():
     async with baton.Member(work, **OPTIONS) as member:
         for _ in plain.probe(member):
@@ -239,6 +250,8 @@ async def work(guard):
 with plain.exiting_on_error():
     if sys.argv[1] == "kafka":
         asyncio.run(read_kafka())
+    elif sys.argv[1] == "keys":
+        asyncio.run(change_keys())
     elif sys.argv[1] == "warm":
         baton.run(warm, prepare=prepare, discard=discard, **OPTIONS)
     elif sys.argv[1] == "ready":

@@ -49,27 +49,39 @@ export class Keys {
     this.#path = `${groupPath(group)}/keys`;
   }
 
-  /** Adds keys, creating the group if necessary. For an existing key, it only updates the weight. */
-  async add(names: Names, options: { weight?: number | undefined } = {}): Promise<KeysChange> {
+  /**
+   * Adds keys, creating the group if necessary. For an existing key, it only updates the weight.
+   *
+   * A key that was removed within the last day gets its offset, weight and suspension back. With
+   * `restore: false`, it starts fresh.
+   */
+  async add(
+    names: Names,
+    options: { weight?: number | undefined; restore?: boolean | undefined } = {},
+  ): Promise<KeysChange> {
     const { weight } = options;
     // JSON would turn NaN into null, which means no weight.
     if (weight !== undefined && !Number.isInteger(weight)) {
       throw invalidSetting('weight must be an integer');
     }
     const add = listOf(names).map((key) => ({ key, weight }));
-    return this.#change('PATCH', '', { add }, add.length);
+    return this.#change('PATCH', restoreQuery(options.restore), { add }, add.length);
   }
 
-  /** Removes keys with their offsets. Unknown names are ignored. */
+  /** Removes keys, which can be restored for a day. Unknown names are ignored. */
   async remove(names: Names): Promise<KeysChange> {
     const remove = listOf(names);
     return this.#change('PATCH', '', { remove }, remove.length);
   }
 
-  /** Replaces all keys. Removing more than half of them needs `force`. */
-  async replace(names: Names, options: { force?: boolean | undefined } = {}): Promise<KeysChange> {
+  /** Replaces all keys. Removing more than half of them needs `force`. `restore` is as in `add`. */
+  async replace(
+    names: Names,
+    options: { force?: boolean | undefined; restore?: boolean | undefined } = {},
+  ): Promise<KeysChange> {
     const keys = listOf(names);
-    return this.#change('PUT', options.force === true ? '?force=true' : '', { keys }, keys.length);
+    const query = restoreQuery(options.restore) + (options.force === true ? '&force=true' : '');
+    return this.#change('PUT', query, { keys }, keys.length);
   }
 
   /** All keys, ordered by name. A group that does not exist has none. */
@@ -109,6 +121,12 @@ export class Keys {
     const timeout = Math.max(TIMEOUT_MS, 2 * attempt);
     return this.#client.persist(method, this.#path + query, timeout, body, attempt);
   }
+}
+
+/** It is always sent, because the default of Baton 0.8 is false. */
+function restoreQuery(restore: unknown = true): string {
+  if (typeof restore !== 'boolean') throw invalidSetting('restore must be true or false');
+  return `?restore=${String(restore)}`;
 }
 
 function listOf(names: Names): string[] {

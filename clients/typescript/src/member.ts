@@ -181,7 +181,10 @@ export class Member<State = void> {
   }
 
   /** Like `Keys.add`, for the member's group. */
-  async addKeys(names: Names, options: { weight?: number | undefined } = {}): Promise<KeysChange> {
+  async addKeys(
+    names: Names,
+    options: { weight?: number | undefined; restore?: boolean | undefined } = {},
+  ): Promise<KeysChange> {
     this.#keys ??= new Keys(this.group, this.#options);
     return this.#keys.add(names, options);
   }

@@ -74,21 +74,36 @@ class Keys:
         names: str | Iterable[str],
         weight: int | None = None,
         timeout: float = TIMEOUT_SECONDS,
+        *,
+        restore: bool = True,
     ) -> KeysChange:
-        """Adds one or more keys. For an existing key, it only updates the `weight`, if given."""
+        """Adds one or more keys. For an existing key, it only updates the `weight`, if given.
+
+        A key that was removed within the last day gets its offset, weight and suspension back.
+        With `restore=False`, it starts fresh.
+        """
         extra = {} if weight is None else {"weight": weight}
         added = [{"key": name, **extra} for name in _names(names)]
-        return self._change("PATCH", "", "add", added, timeout)
+        return self._change("PATCH", _restore_query(restore), "add", added, timeout)
 
     def remove(self, names: str | Iterable[str], timeout: float = TIMEOUT_SECONDS) -> KeysChange:
-        """Removes one or more keys, with their offsets. Unknown names are ignored."""
+        """Removes one or more keys, which can be restored for a day. Unknown names are ignored."""
         return self._change("PATCH", "", "remove", _names(names), timeout)
 
     def replace(
-        self, names: str | Iterable[str], force: bool = False, timeout: float = TIMEOUT_SECONDS
+        self,
+        names: str | Iterable[str],
+        force: bool = False,
+        timeout: float = TIMEOUT_SECONDS,
+        *,
+        restore: bool = True,
     ) -> KeysChange:
-        """Makes `names` the group's keys. Removing more than half of the keys needs `force`."""
-        return self._change("PUT", "?force=true" if force else "", "keys", _names(names), timeout)
+        """Makes `names` the group's keys. Removing more than half of the keys needs `force`.
+
+        `restore` is as in `add`.
+        """
+        query = _restore_query(restore) + ("&force=true" if force else "")
+        return self._change("PUT", query, "keys", _names(names), timeout)
 
     def list(self, prefix: str = "", timeout: float = TIMEOUT_SECONDS) -> builtins.list[KeyInfo]:
         """The keys, ordered by name. They are read in pages of 1,000, each within `timeout`."""
@@ -112,9 +127,11 @@ class Keys:
         names: str | Iterable[str],
         weight: int | None = None,
         timeout: float = TIMEOUT_SECONDS,
+        *,
+        restore: bool = True,
     ) -> KeysChange:
         """`add` for asyncio."""
-        return await asyncio.to_thread(self.add, _names(names), weight, timeout)
+        return await asyncio.to_thread(self.add, _names(names), weight, timeout, restore=restore)
 
     async def remove_async(
         self, names: str | Iterable[str], timeout: float = TIMEOUT_SECONDS
@@ -123,10 +140,15 @@ class Keys:
         return await asyncio.to_thread(self.remove, _names(names), timeout)
 
     async def replace_async(
-        self, names: str | Iterable[str], force: bool = False, timeout: float = TIMEOUT_SECONDS
+        self,
+        names: str | Iterable[str],
+        force: bool = False,
+        timeout: float = TIMEOUT_SECONDS,
+        *,
+        restore: bool = True,
     ) -> KeysChange:
         """`replace` for asyncio."""
-        return await asyncio.to_thread(self.replace, _names(names), force, timeout)
+        return await asyncio.to_thread(self.replace, _names(names), force, timeout, restore=restore)
 
     async def list_async(
         self, prefix: str = "", timeout: float = TIMEOUT_SECONDS
@@ -152,6 +174,11 @@ def check_name(name: object) -> str:
     if not isinstance(name, str):
         raise InvalidSetting(f"a key must be a string, not {type(name).__name__}: {name!r}")
     return name
+
+
+def _restore_query(restore: bool) -> str:
+    """It is always sent, because the default of Baton 0.8 is false."""
+    return "?restore=true" if restore else "?restore=false"
 
 
 def _names(names: str | Iterable[str]) -> list[str]:

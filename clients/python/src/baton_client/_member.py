@@ -254,19 +254,21 @@ class Member:
         """`guard` for a partition of a topic. A release waits only for callers of `serve_of`."""
         return self._if_ready(self._keeper.guards.get((topic, partition)))
 
-    def add_keys(self, names: str | Iterable[str], weight: int | None = None) -> KeysChange:
+    def add_keys(
+        self, names: str | Iterable[str], weight: int | None = None, *, restore: bool = True
+    ) -> KeysChange:
         """Adds keys to the group, as `Keys.add` does. Any member may get them."""
-        return self._keys.add(names, weight)
+        return self._keys.add(names, weight, restore=restore)
 
     def remove_keys(self, names: str | Iterable[str]) -> KeysChange:
         """Removes keys from the group, as `Keys.remove` does."""
         return self._keys.remove(names)
 
     async def add_keys_async(
-        self, names: str | Iterable[str], weight: int | None = None
+        self, names: str | Iterable[str], weight: int | None = None, *, restore: bool = True
     ) -> KeysChange:
         """`add_keys` for asyncio."""
-        return await self._keys.add_async(names, weight)
+        return await self._keys.add_async(names, weight, restore=restore)
 
     async def remove_keys_async(self, names: str | Iterable[str]) -> KeysChange:
         """`remove_keys` for asyncio."""

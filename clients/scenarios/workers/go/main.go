@@ -267,6 +267,10 @@ func run(ctx context.Context, name string) error {
 	if !options.Keys {
 		options.Topics = []string{os.Getenv("TOPIC")}
 	}
+	if name == "keys" {
+		changeKeys(ctx)
+		return nil
+	}
 	if name == "ending" {
 		return ending(ctx, options)
 	}

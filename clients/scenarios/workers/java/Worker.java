@@ -42,6 +42,7 @@ public final class Worker {
           member.close();
           print("ended", member.hasEnded());
         }
+        case "keys" -> Changes.start();
         case "warm" -> Member.run(options(), new Warm());
         case "ready" -> reportReadiness();
         case "probe" -> probe(handler);

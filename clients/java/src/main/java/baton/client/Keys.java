@@ -31,6 +31,7 @@ public final class Keys {
 
   private final Client client;
   private final String path;
+  private final boolean restore;
 
   /** Takes the connection options from the environment variables. */
   public Keys(String group) {
@@ -41,9 +42,24 @@ public final class Keys {
   public Keys(String group, ConnectionOptions connection) {
     path = Client.groupPath(Checks.name("the group", group)) + "/keys";
     client = connection.client(new Log(group));
+    restore = true;
   }
 
-  /** Adds keys, and creates the group if necessary. */
+  private Keys(Keys original, boolean restore) {
+    path = original.path;
+    client = original.client;
+    this.restore = restore;
+  }
+
+  /**
+   * Returns a {@code Keys} that shares these connections. By default, a key that is added within a
+   * day of its removal gets its offset, weight and suspension back. With false, it starts fresh.
+   */
+  public Keys withRestore(boolean restore) {
+    return new Keys(this, restore);
+  }
+
+  /** Adds or {@linkplain #withRestore restores} keys, and creates the group if necessary. */
   public Change add(Collection<String> names) throws InterruptedException {
     return addWith(names, null);
   }
@@ -53,14 +69,18 @@ public final class Keys {
     return addWith(names, weight);
   }
 
-  /** Removes keys with their offsets. Unknown names are ignored. */
+  /** Removes keys, which can be restored for a day. Unknown names are ignored. */
   public Change remove(Collection<String> names) throws InterruptedException {
     return change("PATCH", "", Json.object("remove", names), names);
   }
 
-  /** Replaces all keys. Removing more than half of them needs {@code force}. */
+  /**
+   * Replaces all keys, and {@linkplain #withRestore restores} those that return. Removing more than
+   * half of the keys needs {@code force}.
+   */
   public Change replace(Collection<String> names, boolean force) throws InterruptedException {
-    return change("PUT", force ? "?force=true" : "", Json.object("keys", names), names);
+    String query = restoreQuery() + (force ? "&force=true" : "");
+    return change("PUT", query, Json.object("keys", names), names);
   }
 
   /** Returns all keys, ordered by name. A group that does not exist has none. */
@@ -88,7 +108,12 @@ public final class Keys {
 
   private Change addWith(Collection<String> names, Integer weight) throws InterruptedException {
     Object keys = names.stream().map(name -> Json.object("key", name, "weight", weight)).toList();
-    return change("PATCH", "", Json.object("add", keys), names);
+    return change("PATCH", restoreQuery(), Json.object("add", keys), names);
+  }
+
+  /** It is always sent, because the default of Baton 0.8 is false. */
+  private String restoreQuery() {
+    return "?restore=" + restore;
   }
 
   private Change change(String method, String query, Object body, Collection<String> names)

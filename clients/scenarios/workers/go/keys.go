@@ -1,0 +1,52 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+
+	"baton"
+)
+
+// changeKeys makes all of CHANGES at the same time.
+func changeKeys(ctx context.Context) {
+	var running sync.WaitGroup
+	for _, request := range strings.Fields(os.Getenv("CHANGES")) {
+		running.Add(1)
+		go func() {
+			defer running.Done()
+			if err := change(ctx, strings.Split(request, ":")); err != nil {
+				fmt.Println("changed", request, codeOf(err))
+			} else {
+				fmt.Println("changed", request, "ok")
+			}
+		}()
+	}
+	running.Wait()
+}
+
+func change(ctx context.Context, words []string) error {
+	keys, err := baton.NewKeys(words[0], baton.Connection{})
+	if err != nil {
+		return err
+	}
+	if len(words) > 2 {
+		keys = keys.WithRestore(false)
+	}
+	if timeout := millis("TIMEOUT_MS"); timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	switch words[1] {
+	case "add":
+		_, err = keys.Add(ctx, "acme")
+	case "remove":
+		_, err = keys.Remove(ctx, "acme")
+	default:
+		_, err = keys.Replace(ctx, []string{"acme", "bolt"}, false)
+	}
+	return err
+}
