@@ -7,6 +7,7 @@ import urllib.request
 from urllib.parse import urlencode
 
 import pytest
+from ingress import Ingress
 from testkit import reserve_port, wait_until
 
 import baton_client as baton
@@ -251,3 +252,25 @@ def test_the_router_hashes_as_the_server_does(server, group, join, hash):
             query = urlencode({"topic": "hashed", "key": key, "hash": hash})
             (route,) = server.call("GET", f"/v1/groups/{group}/routes?{query}")["routes"]
             assert router.address(key) == route["address"], key
+
+
+def test_a_cancelled_change_sends_no_further_attempt(server, group):
+    asked, cancelled, paths = threading.Event(), threading.Event(), []
+
+    def intercept(request):
+        paths.append(request.path)
+        asked.set()
+        cancelled.wait(60)
+
+    async def add_and_cancel(keys):
+        task = asyncio.create_task(keys.add_async("acme"))
+        await asyncio.to_thread(asked.wait, 60)
+        task.cancel()
+        await asyncio.wait([task])
+        cancelled.set()
+
+    with Ingress(server.address) as ingress:
+        ingress.intercept = intercept
+        # It returns once the call's thread has ended.
+        asyncio.run(add_and_cancel(baton.Keys(group, servers=ingress.url)))
+    assert paths == [f"/v1/groups/{group}/tickets"]

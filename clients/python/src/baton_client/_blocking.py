@@ -6,14 +6,14 @@ import os
 import selectors
 import weakref
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from . import _clock
 from ._access import Access
 from ._errors import NoAnswer, Refused
-from ._http import Client
+from ._http import Client, Response
 from ._log import log, printable
 from ._machine import Json
 from ._native import READ, Mailbox
@@ -21,6 +21,8 @@ from ._requests import RETRY_SECONDS
 from ._tasks import Task, sleep, wait_for_any
 
 T = TypeVar("T")
+# Gets a client, the attempt's time limit in seconds, and the end of the call on `_clock`.
+Attempt: TypeAlias = Callable[[Client, float, int], Awaitable[Json]]
 
 
 class Stopped(Exception):
@@ -52,12 +54,21 @@ def block_on(coroutine: Coroutine[Any, Any, T], stop: Mailbox | None = None) -> 
 async def request_once(
     client: Client, method: str, path: str, body: object, seconds: float
 ) -> Json:
-    """Raises `NoAnswer` if a retry can help, and `Refused` if it cannot."""
+    return result_of(await send(client, method, path, body, seconds))
+
+
+async def send(
+    client: Client, method: str, path: str, body: object, seconds: float, ticket: str | None = None
+) -> Response:
     try:
-        response = await client.request(method, path, body, seconds)
+        return await client.request(method, path, body, seconds, ticket=ticket)
     finally:
         for warning in client.identity.take_warnings():
             log.warning("%s", printable(warning))
+
+
+def result_of(response: Response) -> Json:
+    """Raises `NoAnswer` if a retry can help, and `Refused` if it cannot."""
     if response.status == 200:
         return response.body
     detail = response.body.get("detail") or f"status {response.status}"
@@ -77,9 +88,17 @@ class Caller:
 
     def call(self, method: str, path: str, body: object, timeout: float, attempt: float) -> Json:
         """Retries for `timeout` seconds. Each node has `attempt` seconds to answer."""
+
+        def request(client: Client, seconds: float, _end: int) -> Awaitable[Json]:
+            return request_once(client, method, path, body, seconds)
+
+        return self.retry(request, timeout, attempt)
+
+    def retry(self, attempt: Attempt, timeout: float, attempt_seconds: float) -> Json:
+        """Repeats `attempt` while it raises `NoAnswer`, for `timeout` seconds."""
         client = self._take()
         try:
-            return block_on(self._retry(client, method, path, body, timeout, attempt))
+            return block_on(self._retry(client, attempt, timeout, attempt_seconds))
         finally:
             self._idle.append((os.getpid(), client))
 
@@ -96,7 +115,7 @@ class Caller:
         return Client(self._access)
 
     async def _retry(
-        self, client: Client, method: str, path: str, body: object, timeout: float, attempt: float
+        self, client: Client, attempt: Attempt, timeout: float, attempt_seconds: float
     ) -> Json:
         end, cause = _clock.after(timeout), ""
         while (left := (end - _clock.now()) / _clock.SECOND) > 0:
@@ -104,10 +123,10 @@ class Caller:
             if cluster := self._cluster():
                 client.identity.cluster, client.identity.needs_survey = cluster, False
             try:
-                return await request_once(client, method, path, body, min(left, attempt))
+                return await attempt(client, min(left, attempt_seconds), end)
             except NoAnswer as error:
                 cause = f": {error}"
-            await sleep(min(RETRY_SECONDS, left))
+            await sleep(min(RETRY_SECONDS, (end - _clock.now()) / _clock.SECOND))
         raise NoAnswer(f"no node responded within {timeout:.3g} s{cause}")
 
 

@@ -39,6 +39,7 @@ _RESULT_FIELDS = {
     re.compile(r"GET /v1/groups/[^/]+/routes"): "routes",
     re.compile(r"GET /v1/groups/[^/]+/offsets"): "offsets",
     re.compile(r"PUT /v1/groups/[^/]+/offsets"): "results",
+    re.compile(r"POST /v1/groups/[^/]+/tickets"): "ticket",
     re.compile(r"GET /v1/topics/"): "partitions",
 }
 
@@ -71,7 +72,13 @@ class Client:
         self._sockets: WeakSet[Socket] = WeakSet()
 
     async def request(
-        self, method: str, path: str, body: object, seconds: float, hedged: bool = False
+        self,
+        method: str,
+        path: str,
+        body: object,
+        seconds: float,
+        hedged: bool = False,
+        ticket: str | None = None,
     ) -> Response:
         """Sends a request once, or copies of it to several servers if `hedged` is set.
 
@@ -80,7 +87,7 @@ class Client:
         if self.identity.needs_survey:
             await self.survey()
         for _ in range(1 if self._is_rejected else max(len(self._servers), TOKEN_ATTEMPTS)):
-            response = await self._attempt(method, path, body, seconds, hedged)
+            response = await self._attempt(method, path, body, seconds, hedged, ticket)
             if response.status != 401:
                 self._is_rejected &= response.status >= 500
                 return response
@@ -89,7 +96,7 @@ class Client:
         return response
 
     async def _attempt(
-        self, method: str, path: str, body: object, seconds: float, hedged: bool
+        self, method: str, path: str, body: object, seconds: float, hedged: bool, ticket: str | None
     ) -> Response:
         first = self._turn
         servers = [
@@ -97,7 +104,9 @@ class Client:
             for i in range(len(self._servers) if hedged else 1)
         ]
         content = b"" if body is None else json.dumps(body).encode()
-        attempts = [partial(self._send, server, method, path, content) for server in servers]
+        attempts = [
+            partial(self._send, server, method, path, content, ticket) for server in servers
+        ]
         try:
             return await first_success(attempts, HEDGE_SECONDS, _clock.after(seconds))
         except OSError as error:
@@ -144,7 +153,9 @@ class Client:
         tls = self._access.tls if server.tls else None
         return await connect(self._resolvers[server], tls, server.host, self._sockets)
 
-    async def _send(self, server: Server, method: str, path: str, content: bytes) -> Response:
+    async def _send(
+        self, server: Server, method: str, path: str, content: bytes, ticket: str | None
+    ) -> Response:
         if self.identity.is_outvoted(server):
             raise NoAnswer(
                 f"{server.netloc}: it is not used, because most addresses lead to another cluster"
@@ -159,6 +170,8 @@ class Client:
             lines.append(f"authorization: Bearer {self._access.token}")
         if self.identity.cluster:
             lines.append(f"{HEADER}: {self.identity.cluster}")
+        if ticket:
+            lines.append(f"x-baton-ticket: {ticket}")
         request = "\r\n".join([*lines, "", ""]).encode("latin-1") + content
         kept = self._kept[server]
         field = next((f for p, f in _RESULT_FIELDS.items() if p.match(f"{method} {path}")), None)

@@ -13,6 +13,7 @@ from ._access import Access, ConnectionOptions
 from ._blocking import Caller
 from ._errors import InvalidSetting, Refused
 from ._machine import Json
+from ._tickets import Change
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -56,17 +57,20 @@ class Keys:
     """The keys of a group, for a program that need not be a member. Threads may share it.
 
     Each change is atomic, and creates the group if necessary. It is retried until `timeout`. If a
-    successful attempt's response is lost, the result reports no change.
+    successful attempt's response is lost, the result reports no change. Once a call has ended, none
+    of its attempts can undo a later change, unless it was interrupted or cancelled, or the cluster
+    runs Baton 0.8.
     """
 
     def __init__(self, group: str, **options: Unpack[ConnectionOptions]) -> None:
-        self._path = f"{group_path(group)}/keys"
+        self._group_path = group_path(group)
         self._caller = Caller(Access(**options))
 
     @classmethod
     def _through(cls, caller: Caller, group: str) -> Keys:
         keys = cls.__new__(cls)
-        keys._path, keys._caller = f"{group_path(group)}/keys", caller
+        keys._group_path = group_path(group)
+        keys._caller = caller
         return keys
 
     def add(
@@ -82,13 +86,11 @@ class Keys:
         A key that was removed within the last day gets its offset, weight and suspension back.
         With `restore=False`, it starts fresh.
         """
-        extra = {} if weight is None else {"weight": weight}
-        added = [{"key": name, **extra} for name in _names(names)]
-        return self._change("PATCH", _restore_query(restore), "add", added, timeout)
+        return _parse(KeysChange, self._addition(names, weight, restore).run(timeout))
 
     def remove(self, names: str | Iterable[str], timeout: float = TIMEOUT_SECONDS) -> KeysChange:
         """Removes one or more keys, which can be restored for a day. Unknown names are ignored."""
-        return self._change("PATCH", "", "remove", _names(names), timeout)
+        return _parse(KeysChange, self._removal(names).run(timeout))
 
     def replace(
         self,
@@ -102,15 +104,14 @@ class Keys:
 
         `restore` is as in `add`.
         """
-        query = _restore_query(restore) + ("&force=true" if force else "")
-        return self._change("PUT", query, "keys", _names(names), timeout)
+        return _parse(KeysChange, self._replacement(names, force, restore).run(timeout))
 
     def list(self, prefix: str = "", timeout: float = TIMEOUT_SECONDS) -> builtins.list[KeyInfo]:
         """The keys, ordered by name. They are read in pages of 1,000, each within `timeout`."""
         found: list[KeyInfo] = []
         query = {"prefix": prefix}
         while True:
-            path = f"{self._path}?{urlencode(query)}"
+            path = f"{self._group_path}/keys?{urlencode(query)}"
             try:
                 page = self._caller.call("GET", path, None, timeout, ATTEMPT_SECONDS)
             except Refused as error:
@@ -131,13 +132,13 @@ class Keys:
         restore: bool = True,
     ) -> KeysChange:
         """`add` for asyncio."""
-        return await asyncio.to_thread(self.add, _names(names), weight, timeout, restore=restore)
+        return _parse(KeysChange, await self._addition(names, weight, restore).run_async(timeout))
 
     async def remove_async(
         self, names: str | Iterable[str], timeout: float = TIMEOUT_SECONDS
     ) -> KeysChange:
         """`remove` for asyncio."""
-        return await asyncio.to_thread(self.remove, _names(names), timeout)
+        return _parse(KeysChange, await self._removal(names).run_async(timeout))
 
     async def replace_async(
         self,
@@ -148,7 +149,7 @@ class Keys:
         restore: bool = True,
     ) -> KeysChange:
         """`replace` for asyncio."""
-        return await asyncio.to_thread(self.replace, _names(names), force, timeout, restore=restore)
+        return _parse(KeysChange, await self._replacement(names, force, restore).run_async(timeout))
 
     async def list_async(
         self, prefix: str = "", timeout: float = TIMEOUT_SECONDS
@@ -156,12 +157,23 @@ class Keys:
         """`list` for asyncio."""
         return await asyncio.to_thread(self.list, prefix, timeout)
 
-    def _change(
-        self, method: str, query: str, field: str, items: builtins.list[Any], timeout: float
-    ) -> KeysChange:
+    def _addition(self, names: str | Iterable[str], weight: int | None, restore: bool) -> Change:
+        extra = {} if weight is None else {"weight": weight}
+        added = [{"key": name, **extra} for name in _names(names)]
+        return self._change("PATCH", _restore_query(restore), "add", added)
+
+    def _removal(self, names: str | Iterable[str]) -> Change:
+        return self._change("PATCH", "", "remove", _names(names))
+
+    def _replacement(self, names: str | Iterable[str], force: bool, restore: bool) -> Change:
+        query = _restore_query(restore) + ("&force=true" if force else "")
+        return self._change("PUT", query, "keys", _names(names))
+
+    def _change(self, method: str, query: str, field: str, items: builtins.list[Any]) -> Change:
+        tickets = f"{self._group_path}/tickets"
+        path = f"{self._group_path}/keys{query}"
         attempt = ATTEMPT_SECONDS + len(items) * SECONDS_PER_KEY
-        done = self._caller.call(method, self._path + query, {field: items}, timeout, attempt)
-        return _parse(KeysChange, done)
+        return Change(self._caller, tickets, method, path, {field: items}, attempt)
 
 
 def group_path(group: str) -> str:
