@@ -23,6 +23,7 @@ const RESULT_FIELDS: [RegExp, string][] = [
   [/^GET \/v1\/groups\/[^/]+\/routes/, 'routes'],
   [/^GET \/v1\/groups\/[^/]+\/offsets/, 'offsets'],
   [/^PUT \/v1\/groups\/[^/]+\/offsets/, 'results'],
+  [/^POST \/v1\/groups\/[^/]+\/tickets/, 'ticket'],
   [/^GET \/v1\/topics\//, 'partitions'],
 ];
 /** The time limit of one attempt of a request that is retried, and the pause before the next. */
@@ -58,6 +59,12 @@ interface Server {
   tls: boolean;
   /** The path under which a proxy serves Baton, or empty. */
   prefix: string;
+}
+interface RequestOptions {
+  hedged?: boolean;
+  signal?: AbortSignal;
+  /** For an administrative change. */
+  ticket?: string | undefined;
 }
 interface Request {
   method: string;
@@ -157,7 +164,7 @@ export class Client {
     path: string,
     body: unknown,
     timeout: number,
-    options: { hedged?: boolean; signal?: AbortSignal } = {},
+    options: RequestOptions = {},
   ): Promise<Answer> {
     if (this.identity.needsSurvey) await this.#survey();
     const attempts = this.#isRejected ? 1 : Math.max(this.#servers.length, TOKEN_ATTEMPTS);
@@ -175,7 +182,7 @@ export class Client {
     path: string,
     body: unknown,
     timeout: number,
-    options: { hedged?: boolean; signal?: AbortSignal },
+    options: RequestOptions,
   ): Promise<Answer> {
     if (options.signal?.aborted) return noAnswer('the request was cancelled');
     const first = this.#turn;
@@ -193,6 +200,7 @@ export class Client {
     const headers = {
       ...(this.#token ? { authorization: `Bearer ${this.#token}` } : {}),
       ...(cluster ? { [CLUSTER_HEADER]: cluster } : {}),
+      ...(options.ticket ? { 'x-baton-ticket': options.ticket } : {}),
     };
     const request = { method, path, content, headers, signal: end.signal };
     const calls = this.#servers.slice(0, options.hedged ? undefined : 1).map(async (_, i) => {

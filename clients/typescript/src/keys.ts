@@ -2,6 +2,7 @@
 import { BatonError, invalidSetting } from './errors.js';
 import { Client, groupPath, type Answer } from './http.js';
 import { checkConnection, checkKey, httpSettings, type Connection } from './options.js';
+import { Change } from './tickets.js';
 
 /** A request is retried for this long. */
 const TIMEOUT_MS = 30_000;
@@ -35,7 +36,10 @@ export interface KeyInfo {
   offset: number | null;
 }
 
-/** The keys of a group, for a program that need not be a member. Each change is atomic. */
+/**
+ * The keys of a group, for a program that need not be a member. Each change is atomic. Once a call
+ * has ended, none of its attempts can undo a later change, unless the cluster runs Baton 0.8.
+ */
 export class Keys {
   readonly #client: Client;
   readonly #path: string;
@@ -89,7 +93,7 @@ export class Keys {
     type Item = Omit<KeyInfo, 'memberId'> & { member_id: string | null };
     const all: KeyInfo[] = [];
     for (let query = ''; ;) {
-      const { body, failure } = await this.#send('GET', query, undefined, 0);
+      const { body, failure } = await this.#read(query);
       if (failure?.code === 'UNKNOWN_GROUP') return [];
       if (failure) throw new BatonError(failure.code, failure.message);
       for (const item of body['items'] as Item[]) {
@@ -102,7 +106,11 @@ export class Keys {
   }
 
   async #change(method: string, query: string, change: object, size: number): Promise<KeysChange> {
-    const { body, failure } = await this.#send(method, query, change, size);
+    this.#client.identity.followMajority();
+    const request = { method, path: this.#path + query, body: change };
+    const call = new Change(this.#client, `${groupPath(this.group)}/tickets`, request);
+    const attempt = ATTEMPT_MS + size / 4;
+    const { body, failure } = await call.run(Math.max(TIMEOUT_MS, 2 * attempt), attempt);
     if (failure) throw new BatonError(failure.code, failure.message);
     return {
       count: body['count'] as number,
@@ -115,11 +123,9 @@ export class Keys {
     };
   }
 
-  #send(method: string, query: string, body: unknown, size: number): Promise<Answer> {
+  #read(query: string): Promise<Answer> {
     this.#client.identity.followMajority();
-    const attempt = ATTEMPT_MS + size / 4;
-    const timeout = Math.max(TIMEOUT_MS, 2 * attempt);
-    return this.#client.persist(method, this.#path + query, timeout, body, attempt);
+    return this.#client.persist('GET', this.#path + query, TIMEOUT_MS, undefined, ATTEMPT_MS);
   }
 }
 

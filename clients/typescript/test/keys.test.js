@@ -64,6 +64,7 @@ test('keys are added, listed, replaced and removed', options, async () => {
   for (const names of [undefined, [7], [''], ['a\nb'], ['\ud800']]) {
     await assert.rejects(keys.add(names), { code: 'INVALID_SETTING' });
   }
+  await assert.rejects(keys.add('acme', { restore: 'false' }), { code: 'INVALID_SETTING' });
   assert.deepEqual((await keys.remove(['acme', 'other'])).removed, ['acme']);
 });
 
