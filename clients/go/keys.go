@@ -20,10 +20,13 @@ const (
 
 // Keys changes and lists the keys of a group, in a program that need not be a member. Each change
 // is atomic, and is retried for 30 s or until its context is done. Keys is safe for concurrent use.
+//
+// Once a call has returned, none of its attempts can undo a later change, unless its context was
+// cancelled or the cluster runs Baton 0.8. For that, it can exceed its deadline by one round trip.
 type Keys struct {
-	client  *transport.Client
-	path    string
-	restore bool
+	client    *transport.Client
+	groupPath string
+	restore   bool
 }
 
 // A KeysChange says what a change did. Each list has the first 1,000 names.
@@ -58,7 +61,7 @@ func NewKeys(group string, connection Connection) (*Keys, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Keys{client, transport.GroupPath(group) + "/keys", true}, nil
+	return &Keys{client, transport.GroupPath(group), true}, nil
 }
 
 // WithRestore returns a Keys that shares k's connections. By default, a key that is added within a
@@ -119,7 +122,7 @@ func (k *Keys) List(ctx context.Context) ([]KeyInfo, error) {
 			Items []KeyInfo
 			Next  string
 		}
-		err := k.send(ctx, transport.Request{Method: http.MethodGet, Path: query, Timeout: keysAttempt}, &page)
+		err := k.read(ctx, query, &page)
 		if errors.Is(err, &Error{Code: "UNKNOWN_GROUP"}) {
 			return nil, nil
 		} else if err != nil {
@@ -139,14 +142,18 @@ func (k *Keys) change(ctx context.Context, method, query string, body any, names
 		}
 	}
 	attempt := keysAttempt + time.Duration(len(names))*keysAttemptPerName
-	err = k.send(ctx, transport.Request{Method: method, Path: query, Body: body, Timeout: attempt}, &change)
+	ctx, cancel := context.WithTimeout(ctx, max(keysTimeout, 2*attempt))
+	defer cancel()
+	k.client.FollowMajority()
+	r := transport.Request{Method: method, Path: k.groupPath + "/keys" + query, Body: body, Timeout: attempt}
+	err = errorOf(k.client.Change(ctx, k.groupPath+"/tickets", r, &change))
 	return change, err
 }
 
-func (k *Keys) send(ctx context.Context, r transport.Request, result any) error {
-	ctx, cancel := context.WithTimeout(ctx, max(keysTimeout, 2*r.Timeout))
+func (k *Keys) read(ctx context.Context, query string, result any) error {
+	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
 	k.client.FollowMajority()
-	r.Path = k.path + r.Path
+	r := transport.Request{Method: http.MethodGet, Path: k.groupPath + "/keys" + query, Timeout: keysAttempt}
 	return errorOf(k.client.Persist(ctx, r, result))
 }

@@ -55,11 +55,14 @@ type Request struct {
 	Timeout      time.Duration
 	// Hedged sends copies to further servers if the first one does not answer soon.
 	Hedged bool
+	// ticket is set by [Client.Change].
+	ticket string
 }
 
 // A Failure is a node's problem document, or has the code NO_ANSWER. After that, it is unknown
 // whether the request was carried out.
 type Failure struct {
+	Status       int    `json:"status"`
 	Code         string `json:"code"`
 	Detail       string `json:"detail"`
 	Action       string `json:"action"`
@@ -117,9 +120,13 @@ func (c *Client) Close() {
 
 // Persist retries a request that may be carried out twice, until ctx ends.
 func (c *Client) Persist(ctx context.Context, r Request, result any) *Failure {
+	return retry(ctx, func() *Failure { return c.Do(ctx, r, result) })
+}
+
+func retry(ctx context.Context, attempt func() *Failure) *Failure {
 	var last *Failure
 	for {
-		failure := c.Do(ctx, r, result)
+		failure := attempt()
 		if failure == nil || !failure.Retriable {
 			return failure
 		}
@@ -222,6 +229,9 @@ func (c *Client) ask(ctx context.Context, index int, r Request, content []byte) 
 	}
 	if cluster, _ := c.current(); cluster != "" {
 		header.Set(clusterHeader, cluster)
+	}
+	if r.ticket != "" {
+		header.Set("X-Baton-Ticket", r.ticket)
 	}
 	response, body, err := c.exchange(ctx, server, r, header, content)
 	if err != nil {
