@@ -5,6 +5,7 @@ import baton.client.internal.Client.Request;
 import baton.client.internal.Clock;
 import baton.client.internal.Failure;
 import baton.client.internal.Json;
+import baton.client.internal.TicketedChange;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -14,6 +15,9 @@ import java.util.OptionalLong;
 /**
  * Changes and lists the keys of a group, in a program that need not be a member. Each change is
  * atomic, and is retried for 30 s before it throws a {@link BatonException}. It is thread-safe.
+ *
+ * <p>Once a call has ended, none of its attempts can undo a later change, unless it was interrupted
+ * or the cluster runs Baton 0.8.
  */
 public final class Keys {
   private static final long TIMEOUT_MS = 30_000;
@@ -30,7 +34,7 @@ public final class Keys {
       OptionalLong offset) {}
 
   private final Client client;
-  private final String path;
+  private final String groupPath;
   private final boolean restore;
 
   /** Takes the connection options from the environment variables. */
@@ -40,13 +44,13 @@ public final class Keys {
 
   /** Checks the settings, and does not connect yet. */
   public Keys(String group, ConnectionOptions connection) {
-    path = Client.groupPath(Checks.name("the group", group)) + "/keys";
+    groupPath = Client.groupPath(Checks.name("the group", group));
     client = connection.client(new Log(group));
     restore = true;
   }
 
   private Keys(Keys original, boolean restore) {
-    path = original.path;
+    groupPath = original.groupPath;
     client = original.client;
     this.restore = restore;
   }
@@ -88,7 +92,7 @@ public final class Keys {
     List<Info> all = new ArrayList<>();
     try {
       for (String query = ""; query != null; ) {
-        Json page = send(new Request("GET", path + query, null, ATTEMPT_MS, "items"));
+        Json page = readPage(query);
         for (Json k : page.list("items")) {
           all.add(new Info(
               k.text("key"), k.number("weight"), k.text("state"), k.text("member_id"),
@@ -120,8 +124,11 @@ public final class Keys {
       throws InterruptedException {
     names.forEach(name -> Checks.name("a key", name));
     long attemptMs = ATTEMPT_MS + names.size() / 4;
+    Request request = new Request(method, groupPath + "/keys" + query, body, attemptMs, "count");
+    long end = Clock.after(Duration.ofMillis(Math.max(TIMEOUT_MS, 2 * attemptMs)));
+    client.followMajority();
     try {
-      Json r = send(new Request(method, path + query, body, attemptMs, "count"));
+      Json r = new TicketedChange(client, groupPath + "/tickets", request).run(end);
       return new Change(
           r.number("count"), r.texts("added"), r.number("added_count"), r.texts("removed"),
           r.number("removed_count"), r.texts("reweighted"), r.number("reweighted_count"));
@@ -130,9 +137,9 @@ public final class Keys {
     }
   }
 
-  private Json send(Request request) throws Failure, InterruptedException {
+  private Json readPage(String query) throws Failure, InterruptedException {
     client.followMajority();
-    Duration limit = Duration.ofMillis(Math.max(TIMEOUT_MS, 2 * request.timeoutMs()));
-    return client.persist(request, Clock.after(limit));
+    Request request = new Request("GET", groupPath + "/keys" + query, null, ATTEMPT_MS, "items");
+    return client.persist(request, Clock.after(Duration.ofMillis(TIMEOUT_MS)));
   }
 }

@@ -40,8 +40,25 @@ public final class Client {
   private static final int TOKEN_ATTEMPTS = 8;
   private static final Cleaner CLEANER = Cleaner.create();
 
-  /** A call of the API. A successful response must have the field {@code expected}, if set. */
-  public record Request(String method, String path, Object body, long timeoutMs, String expected) {}
+  /**
+   * A call of the API. A successful response must have the field {@code expected}, if set. Only an
+   * administrative change has a {@code ticket}.
+   */
+  public record Request(
+      String method, String path, Object body, long timeoutMs, String expected, String ticket) {
+    public Request(String method, String path, Object body, long timeoutMs, String expected) {
+      this(method, path, body, timeoutMs, expected, null);
+    }
+
+    Request forAttempt(long limitMs, String ticket) {
+      return new Request(method, path, body, limitMs, expected, ticket);
+    }
+  }
+
+  /** One attempt of a call, with its time limit. */
+  interface Attempt {
+    Json make(long limitMs) throws Failure, InterruptedException;
+  }
 
   private final List<Server> servers;
   private final Credentials credentials;
@@ -101,10 +118,15 @@ public final class Client {
 
   /** Retries a request that may be carried out twice, until the lease clock reaches the end. */
   public Json persist(Request r, long end) throws Failure, InterruptedException {
+    return retry(limitMs -> send(r.forAttempt(limitMs, null), false), r.timeoutMs, end);
+  }
+
+  static Json retry(Attempt attempt, long attemptMs, long end)
+      throws Failure, InterruptedException {
     while (true) {
-      long limitMs = Math.min(r.timeoutMs, NANOSECONDS.toMillis(end - Clock.now()));
+      long limitMs = Math.min(attemptMs, NANOSECONDS.toMillis(end - Clock.now()));
       try {
-        return send(new Request(r.method, r.path, r.body, Math.max(limitMs, 1), r.expected), false);
+        return attempt.make(Math.max(limitMs, 1));
       } catch (Failure failure) {
         long leftMs = NANOSECONDS.toMillis(end - Clock.now());
         if (!failure.isRetriable() || leftMs < 2 * RETRY_PAUSE_MS) {
@@ -187,6 +209,9 @@ public final class Client {
     }
     if (!identity.cluster().isEmpty()) {
       headers.put(CLUSTER, identity.cluster());
+    }
+    if (r.ticket != null) {
+      headers.put("X-Baton-Ticket", r.ticket);
     }
     String body = r.body == null ? "" : new Json(r.body).toString();
     Reply reply;

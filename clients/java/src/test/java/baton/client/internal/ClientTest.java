@@ -39,16 +39,39 @@ class ClientTest {
     }
   }
 
+  @Test
+  void anInterruptedChangeDoesNotWaitForItsTicket() throws Exception {
+    try (ServerSocket node = listen()) {
+      var request = new Client.Request("PATCH", "/keys", null, 600_000, "count");
+      var change = new TicketedChange(connect(node), "/tickets", request);
+      FutureTask<Json> result = new FutureTask<>(() -> change.run(Machine.NEVER));
+      Thread caller = new Thread(result);
+      caller.start();
+      try (Socket connection = respond(node, 200, "{\"ticket\":\"" + "a".repeat(32) + "\"}")) {
+        for (String sent = ""; !sent.contains("X-Baton-Ticket"); ) {
+          sent += (char) connection.getInputStream().readNBytes(1)[0];
+        }
+        caller.interrupt();
+        Throwable failure = assertThrows(ExecutionException.class, result::get).getCause();
+        assertEquals(InterruptedException.class, failure.getClass());
+      }
+    }
+  }
+
   private static ServerSocket listen() throws IOException {
     return new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"));
   }
 
-  private static Future<Json> send(ServerSocket... nodes) {
+  private static Client connect(ServerSocket... nodes) {
     List<Server> servers = new ArrayList<>();
     for (ServerSocket node : nodes) {
       servers.add(Server.parse("127.0.0.1:" + node.getLocalPort(), false));
     }
-    var client = new Client(servers, new Credentials(null, "", null), "0".repeat(32), text -> {});
+    return new Client(servers, new Credentials(null, "", null), "0".repeat(32), text -> {});
+  }
+
+  private static Future<Json> send(ServerSocket... nodes) {
+    Client client = connect(nodes);
     var request = new Client.Request("GET", "/", null, 120_000, "count");
     FutureTask<Json> result = new FutureTask<>(() -> client.send(request, true));
     Threads.IO.execute(result);
