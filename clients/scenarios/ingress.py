@@ -4,12 +4,44 @@ import http.client
 import http.server
 import json
 import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
 
 CLUSTER = "x-baton-cluster"
+TICKET = "x-baton-ticket"
+# A status and a JSON body.
+Answer = tuple[int, dict[str, Any]]
+
+
+@dataclass
+class Request:
+    """A request for a node, which a test can deliver at any time, and more than once."""
+
+    node: str
+    method: str
+    path: str
+    headers: dict[str, str]
+    body: bytes
+
+    def exchange(self) -> tuple[http.client.HTTPResponse, bytes]:
+        node = http.client.HTTPConnection(self.node, timeout=20)
+        headers = {"content-type": "application/json"} | self.headers
+        node.request(self.method, self.path, self.body, headers)
+        response = node.getresponse()
+        content = response.read()
+        node.close()
+        return response, content
+
+    def deliver(self) -> Answer:
+        response, content = self.exchange()
+        return response.status, json.loads(content)
 
 
 class Ingress(http.server.ThreadingHTTPServer):
     """Forwards requests below `prefix`. While `status` is set, it answers with a page instead."""
+
+    request_queue_size = 128
 
     def __init__(self, node, prefix=""):
         super().__init__(("127.0.0.1", 0), Forward)
@@ -24,6 +56,8 @@ class Ingress(http.server.ThreadingHTTPServer):
         self.pages = {}
         # Whether it refuses the GET request with this path.
         self.refuses_read = lambda _path: False
+        # It can answer a request in the node's place.
+        self.intercept: Callable[[Request], Answer | None] = lambda _request: None
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
@@ -50,21 +84,21 @@ class Forward(http.server.BaseHTTPRequestHandler):
             return
         if self.path.endswith("/heartbeat"):
             ingress.heartbeats.append(json.loads(body))
-        node = http.client.HTTPConnection(ingress.node, timeout=20)
         path = self.path.removeprefix(ingress.prefix)
-        headers = {name: self.headers[name] for name in [CLUSTER] if name in self.headers}
-        node.request(self.command, path, body, {"content-type": "application/json"} | headers)
-        response = node.getresponse()
+        headers = {name: self.headers[name] for name in (CLUSTER, TICKET) if name in self.headers}
+        request = Request(ingress.node, self.command, path, headers, body)
+        if answer := ingress.intercept(request):
+            self.answer(answer[0], "application/json", json.dumps(answer[1]).encode())
+            return
+        response, content = request.exchange()
         kind, cluster = response.getheader("content-type", ""), response.getheader(CLUSTER)
-        content = response.read()
         if b'"complete":true' in content and "key=" not in path:
             ingress.reloads.append(path)
         self.answer(response.status, kind, content, cluster)
-        node.close()
         ingress.forwarded += 1
         ingress.accepted += response.status == 200
 
-    do_GET = do_PUT = do_POST = do_DELETE = forward
+    do_GET = do_PUT = do_PATCH = do_POST = do_DELETE = forward
 
     def answer(self, status, kind, body, cluster=None):
         self.send_response(status)

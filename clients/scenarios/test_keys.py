@@ -1,14 +1,72 @@
-"""Changes of keys, with the handler `keys`."""
+"""Changes of keys, with the handler `keys`. A test makes many at once, each in its own group."""
 
-from collections.abc import Callable, Iterable
+import json
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
 
 import pytest
 
-from cluster import Server
+from cluster import SecureServer, Server
+from ingress import TICKET, Answer, Ingress, Request
+from libraries import IS_SOAK
 from processes import Process
 from testkit import wait_until
 
 Change = Callable[..., Process]
+METHODS = ["add", "remove", "replace"]
+
+
+def problem(status: int, code: str) -> Answer:
+    body = {"status": status, "code": code, "detail": "a fault", "action": "Do nothing"}
+    return status, body | {"retriable": status == 503}
+
+
+# What the proxy answers in the node's place. The request itself is held back.
+ANSWERS = {
+    "late": (504, {}),
+    "unavailable": problem(503, "UNAVAILABLE"),
+    "refused": problem(400, "INVALID_FIELD"),
+    "not-found": problem(404, "NOT_FOUND"),
+    "forbidden": problem(403, "FORBIDDEN"),
+    "null": (200, {"ticket": None}),
+    "page": (200, {}),
+}
+
+
+@dataclass
+class Call:
+    """A change, and what happens to its requests in turn. The last step repeats.
+
+    A step is one of ANSWERS, "pass", "silent", or "twice", which answers with the second response.
+    """
+
+    group: str
+    method: str
+    steps: list[str]
+    requests: list[Request] = field(default_factory=list)
+    held: list[Request] = field(default_factory=list)
+
+    def __str__(self) -> str:
+        return f"{self.group}:{self.method}"
+
+    def intercept(self, request: Request, end_of_test: threading.Event) -> Answer | None:
+        step = self.steps[min(len(self.requests), len(self.steps) - 1)]
+        self.requests.append(request)
+        if step == "pass":
+            return None
+        if step == "twice":
+            request.deliver()
+            return request.deliver()
+        self.held.append(request)
+        if step == "silent":
+            end_of_test.wait()
+        return ANSWERS.get(step, ANSWERS["late"])
+
+    def tickets_sent(self) -> list[str | None]:
+        return [r.headers.get(TICKET) for r in self.requests if not r.path.endswith("/tickets")]
 
 
 @pytest.fixture
@@ -47,3 +105,118 @@ def test_a_key_that_returns_is_restored_unless_it_is_to_start_fresh(
         key = server.call("GET", f"/v1/groups/{group}/keys")["items"][0]
         expected = (None, 1, False) if "fresh" in call else (7, 3, True)
         assert (key["offset"], key["weight"], "suspended" in key) == expected, call
+
+
+def has_acme(server: Server, group: str) -> bool:
+    items = wait_until(lambda: server.call("GET", f"/v1/groups/{group}/keys"))["items"]
+    return any(item["key"] == "acme" for item in items)
+
+
+def undo(server: Server, call: Call) -> None:
+    if call.method == "remove":
+        patch(server, call.group, add=[{"key": "acme"}])
+    else:
+        patch(server, call.group, remove=["acme"])
+
+
+def is_done(server: Server, call: Call) -> bool:
+    return has_acme(server, call.group) != (call.method == "remove")
+
+
+@contextmanager
+def each_change(server: Server, name: str, scripts: list[str]) -> Iterator[tuple[list[Call], str]]:
+    """Yields a call for each method and script of steps, and the address of their proxy."""
+    calls: dict[str, Call] = {}
+    for script in scripts:
+        for method in METHODS:
+            call = Call(f"{name}-{len(calls)}", method, script.split())
+            calls[call.group] = call
+            server.set_keys(call.group, ["acme", "bolt"] if method == "remove" else ["bolt"])
+    end_of_test = threading.Event()
+    with Ingress(server.address) as ingress:
+        ingress.intercept = lambda r: calls[r.path.split("/")[3]].intercept(r, end_of_test)
+        try:
+            yield list(calls.values()), ingress.url
+        finally:
+            end_of_test.set()
+
+
+def reverse_and_deliver(server: Server, process: Process, calls: list[Call]) -> dict[str, str]:
+    """Reverses each call as soon as it ends, before its tickets would expire anyway."""
+    by_name = {str(call): call for call in calls}
+    for number in range(len(calls)):
+        request, outcome = process.wait_for("changed", number + 1)[number]
+        call = by_name[request]
+        assert outcome != "ok" or is_done(server, call), call.steps
+        undo(server, call)
+        for held in call.held:
+            status, _ = held.deliver()
+            assert status == (200 if held.path.endswith("/tickets") else 428), call.steps
+        assert not is_done(server, call), call.steps
+        tickets = call.tickets_sent()
+        assert None not in tickets and len(set(tickets)) == len(tickets), call.steps
+    return outcomes(process, len(calls))
+
+
+def test_no_request_of_a_change_undoes_its_reversal(
+    server: Server, change: Change, name: str
+) -> None:
+    # An attempt is two requests: one for a ticket, and the change.
+    expected = {
+        "late pass": "ok",
+        "silent pass": "ok",
+        "pass late pass": "ok",
+        "pass silent pass": "ok",
+        "pass unavailable late pass late pass": "ok",
+        "twice twice pass": "ok",
+        "page pass": "ok",
+        # A call that has had a ticket does not continue without one.
+        "pass late not-found forbidden null pass": "ok",
+        # The call cannot replace its ticket, so it fails only when the ticket has expired.
+        "pass late refused": "INVALID_FIELD",
+        "pass unavailable refused": "INVALID_FIELD",
+    }
+    with each_change(server, name, list(expected)) as (calls, address):
+        found = reverse_and_deliver(server, change(map(str, calls), BATON_SERVERS=address), calls)
+    assert found == {str(call): expected[" ".join(call.steps)] for call in calls}
+
+
+def test_no_request_of_a_change_that_timed_out_undoes_its_reversal(
+    server: Server, change: Change, name: str, library: str
+) -> None:
+    if library.startswith(("node", "java")) and not IS_SOAK:
+        pytest.skip("a part of the soak, because this library always retries for 30 s")
+    scripts = ["silent", "pass silent", "pass late", "pass late not-found"]
+    with each_change(server, name, scripts) as (calls, address):
+        process = change(map(str, calls), BATON_SERVERS=address, TIMEOUT_MS=2_000)
+        assert set(reverse_and_deliver(server, process, calls).values()) == {"NO_ANSWER"}
+    limit = 5_000 if library.startswith(("node", "java")) else 2_000
+    for call in calls:
+        for request in call.requests[:1]:
+            assert 0 < json.loads(request.body)["valid_for_ms"] <= 0.9 * (limit + 1)
+
+
+def test_a_change_goes_without_a_ticket_if_the_cluster_issues_none(
+    server: Server, change: Change, name: str
+) -> None:
+    # Version 0.8 with an administrator's and a member's token, and an unfinished upgrade.
+    expected = {
+        "not-found pass": "ok",
+        "forbidden pass": "ok",
+        "null pass": "ok",
+        "not-found late not-found pass": "ok",
+        "forbidden forbidden": "FORBIDDEN",
+    }
+    with each_change(server, name, list(expected)) as (calls, address):
+        found = outcomes(change(map(str, calls), BATON_SERVERS=address), len(calls))
+    for call in calls:
+        assert found[str(call)] == expected[" ".join(call.steps)]
+        assert is_done(server, call) == (found[str(call)] == "ok")
+        assert set(call.tickets_sent()) == {None}
+
+
+def test_the_token_of_a_member_changes_keys(change: Change, tmp_path: Path) -> None:
+    with SecureServer(tmp_path) as secure:
+        token = secure.files / "member.token"
+        process = change([f"{m}:{m}" for m in METHODS], BATON_TOKEN_FILE=token, **secure.settings)
+        assert set(outcomes(process, len(METHODS)).values()) == {"ok"}
