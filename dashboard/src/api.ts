@@ -52,16 +52,64 @@ export async function send(path: string, init: RequestInit = {}): Promise<Respon
   throw new ApiError(response.status, problem);
 }
 
+/**
+ * Sends a request once. A change carries a one-use ticket, and fails only when that can no longer be
+ * used, so that it cannot undo what the user does next.
+ */
 export async function call<T>(
   method: string,
   path: string,
   body?: unknown,
   meter?: Meter,
 ): Promise<T> {
-  const init: RequestInit = { method, signal: AbortSignal.timeout(TIMEOUT_MS) };
+  const tickets = ticketsPath(method, path);
+  const ticket = tickets === null ? null : await fetchTicket(tickets);
+  if (ticket === null) return exchange(method, path, body, {}, meter);
+  const expiry = performance.now() + TIMEOUT_MS;
+  try {
+    return await exchange(method, path, body, { 'x-baton-ticket': ticket }, meter);
+  } catch (error) {
+    const isSettled =
+      error instanceof ApiError && (error.status === 428 || error.problem.retriable === false);
+    if (!isSettled) await new Promise((done) => setTimeout(done, expiry - performance.now()));
+    throw error;
+  }
+}
+
+/** Where a request gets its ticket; null if it needs none. */
+function ticketsPath(method: string, path: string): string | null {
+  if (method === 'GET') return null;
+  if (/^v1\/(topics\/|groups\/[^/]+\/config$)/.test(path)) return 'v1/tickets';
+  const [, group, rest] = /^(v1\/groups\/[^/?]+)(.*)/.exec(path) ?? [];
+  return group === undefined || rest === '/plan' ? null : `${group}/tickets`;
+}
+
+/** Null if the cluster issues none. */
+async function fetchTicket(path: string): Promise<string | null> {
+  // The ticket expires a tenth early, because clocks drift.
+  const body = { valid_for_ms: TIMEOUT_MS * 0.9 };
+  try {
+    return (await exchange<{ ticket: string | null }>('POST', path, body, {})).ticket;
+  } catch (error) {
+    // A node of version 0.8 responds with one of these.
+    const isOld =
+      error instanceof ApiError && error.problem.code && [403, 404].includes(error.status);
+    if (isOld) return null;
+    throw error;
+  }
+}
+
+async function exchange<T>(
+  method: string,
+  path: string,
+  body: unknown,
+  headers: Record<string, string>,
+  meter?: Meter,
+): Promise<T> {
+  const init: RequestInit = { method, headers, signal: AbortSignal.timeout(TIMEOUT_MS) };
   if (body !== undefined) {
     init.body = JSON.stringify(body);
-    init.headers = { 'content-type': 'application/json' };
+    init.headers = { ...headers, 'content-type': 'application/json' };
   }
   const response = await send(path, init);
   const date = Date.parse(response.headers.get('date') ?? '');

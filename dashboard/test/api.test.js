@@ -1,0 +1,68 @@
+// The tickets of changes, with a fake node.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+
+globalThis.sessionStorage = { getItem: () => null };
+globalThis.document = { baseURI: 'http://node/' };
+globalThis.location = { origin: 'http://node' };
+const { call } = await import('../build/api.js');
+
+const TICKET = [200, { ticket: 'abc' }];
+const DONE = [200, {}];
+
+/** Gives the responses in turn. Returns the paths and tickets of the requests. */
+function node(t, ...responses) {
+  const requests = [];
+  t.mock.method(globalThis, 'fetch', async (url, { headers }) => {
+    requests.push([url.pathname, headers.get('x-baton-ticket')]);
+    const [status, body] = responses.shift();
+    return Response.json(body, { status });
+  });
+  return requests;
+}
+
+for (const [method, path, tickets] of [
+  ['PATCH', 'v1/groups/a%2Fb/keys', '/v1/groups/a%2Fb/tickets'],
+  ['DELETE', 'v1/groups/config?keys=true', '/v1/groups/config/tickets'],
+  ['DELETE', 'v1/groups/g/members/config', '/v1/groups/g/tickets'],
+  ['PATCH', 'v1/groups/g/config', '/v1/tickets'],
+]) {
+  test(`${method} ${path} carries a ticket`, async (t) => {
+    const requests = node(t, TICKET, DONE);
+    await call(method, path);
+    assert.deepEqual([requests[0], requests[1][1]], [[tickets, null], 'abc']);
+  });
+}
+
+test('reads and plans need no ticket', async (t) => {
+  const requests = node(t, DONE, DONE);
+  await call('GET', 'v1/groups/g/keys');
+  await call('POST', 'v1/groups/g/plan', {});
+  assert.deepEqual(requests.flat(), ['/v1/groups/g/keys', null, '/v1/groups/g/plan', null]);
+});
+
+for (const response of [
+  [200, { ticket: null }],
+  [403, { code: 'FORBIDDEN' }],
+  [404, { code: 'NOT_FOUND' }],
+]) {
+  test(`a change goes without a ticket after ${JSON.stringify(response)}`, async (t) => {
+    const requests = node(t, response, DONE);
+    await call('POST', 'v1/groups/g/pause');
+    assert.deepEqual(requests[1], ['/v1/groups/g/pause', null]);
+  });
+}
+
+for (const [status, problem, waits] of [
+  [504, {}, true],
+  [503, { retriable: true }, true],
+  [428, { retriable: true }, false],
+  [409, { retriable: false }, false],
+]) {
+  test(`after ${status}, a change ${waits ? 'waits for its ticket to expire' : 'fails at once'}`, async (t) => {
+    node(t, TICKET, [status, problem]);
+    const timer = t.mock.method(globalThis, 'setTimeout', (done) => done());
+    await assert.rejects(call('POST', 'v1/groups/g/pause'), { status });
+    assert.equal(timer.mock.callCount(), Number(waits));
+  });
+}
