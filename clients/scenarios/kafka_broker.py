@@ -66,9 +66,9 @@ class Broker:
         request = {name: self.module.OffsetSpec.latest()}
         wait_until(lambda: self.admin.list_offsets(request)[name].result().offset == offset)
 
-    def first_value(self, partition: int) -> str:
+    def value_from(self, partition: int, offset: int) -> str:
         with self.client.Consumer({"bootstrap.servers": self.address, "group.id": "-"}) as consumer:
-            consumer.assign([self.client.TopicPartition(self.topic, partition, 0)])
+            consumer.assign([self.client.TopicPartition(self.topic, partition, offset)])
             return consumer.poll(60).value().decode()
 
     def write(self, partition, *values, **fields):

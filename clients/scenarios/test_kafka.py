@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import signal
 import time
 from collections.abc import Callable
 
@@ -219,15 +220,19 @@ def test_a_topic_that_was_not_recreated_resumes_at_the_stored_offsets(
 
 
 @for_soak
-def test_compaction_and_the_timestamps_of_the_broker_do_not_fail_a_partition(
-    server: Server, broker: Broker, reader: Callable[..., Process], name: str
+@pytest.mark.parametrize("clock", ["CreateTime", "LogAppendTime"])
+def test_compaction_does_not_fail_a_partition(
+    server: Server, broker: Broker, reader: Callable[..., Process], name: str, clock: str
 ) -> None:
     config = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "segment.ms": "1"}
     server.declare(name, 2)
-    broker.create(2, config | {"message.timestamp.type": "LogAppendTime"})
+    broker.create(2, config | {"message.timestamp.type": clock})
     for partition in range(2):
+        # Compaction rewrites the timestamps in a batch that has a tombstone.
+        broker.producer.produce(name, None, key="deleted", partition=partition)
         broker.write(partition, *"ab", key="old")
-    first = reader(OFFSET_RESET="earliest")
+    store(server, name, name, {0: (1, ""), 1: (1, "")})
+    first = reader()
     first.wait_for("record", 4)
     first.stop()
     # The record that was handled last survives in partition 0, and not in partition 1.
@@ -238,7 +243,27 @@ def test_compaction_and_the_timestamps_of_the_broker_do_not_fail_a_partition(
         for partition in range(2):
             broker.write(partition, value, key=value)
         time.sleep(0.01)
-    wait_until(lambda: [broker.first_value(partition) for partition in range(2)] == ["b", "c"], 120)
+    wait_until(
+        lambda: [broker.value_from(partition, 1) for partition in range(2)] == ["b", "c"], 120
+    )
     second = reader()
     second.wait_for("record", 6)
     assert (values_by_partition(second), recreated(second)) == ({0: "cde", 1: "cde"}, set())
+
+
+@for_soak
+def test_a_partition_fails_if_its_topic_is_recreated_while_it_is_read(
+    server: Server, broker: Broker, reader: Callable[..., Process], name: str
+) -> None:
+    server.declare(name, 1)
+    broker.create(1)
+    broker.write(0, *["old"] * 100, timestamp=NOW)
+    process = reader(OFFSET_RESET="earliest")
+    wait_until(lambda: server.offsets(name) == {0: 100})
+    # Otherwise some clients would make Kafka create the topic.
+    process.signal(signal.SIGSTOP)
+    broker.recreate(1)
+    process.signal(signal.SIGCONT)
+    # kafka-python moves to the end of the new topic, whatever its `auto_offset_reset`.
+    wait_until(lambda: broker.write(0, "new") or recreated(process), interval=1)
+    assert (values(process), stored(server, name)) == (["old"] * 100, {0: after_record(99)})

@@ -77,3 +77,14 @@ def test_a_record_that_hangs_is_logged(server, broker, consume, monkeypatch, cap
     consume(broker.address, lambda *_: finish.wait(60))
     wait_until(lambda: "the record at offset 0 has been processing" in caplog.text)
     finish.set()
+
+
+def test_a_deleted_last_record_does_not_reset_the_offset(server, topic, broker, consume):
+    metadata = "kafka-record offset=0 timestamp=1"
+    offset = {"topic": topic, "partition": 0, "offset": 1, "metadata": metadata}
+    assert server.call("PUT", f"/v1/groups/{topic}/offsets", {"offsets": [offset]})
+    broker.write(0, "b")
+    broker.delete_before(0, 1)
+    call = consume(broker.address, print, reset="error")
+    wait_until(lambda: call.done() or server.offsets(topic) == {0: 2})
+    assert not call.done()
