@@ -81,6 +81,7 @@ fn run_command() -> Result<()> {
             package("baton-process-tests --bin nemesis")
         }
         "upgrade" => upgrade(arguments.get_one::<String>("commit").expect("clap requires it")),
+        "fixture" => fixture(arguments.get_one::<String>("version").expect("clap requires it")),
         "golden" => package("baton-golden"),
         "clients" => {
             cargo("build -p baton-server")?;
@@ -118,6 +119,13 @@ fn build_commit(commit: &str, profile: &str) -> Result<PathBuf> {
         .current_dir(&source)
         .env("CARGO_TARGET_DIR", &target))?;
     Ok(target)
+}
+
+/// Lets a release write its data directories and a backup into `chaos-tests/fixtures/`.
+fn fixture(version: &str) -> Result<()> {
+    let old = build_commit(releases::commit(version)?, "dev")?.join("debug/baton");
+    let script = format!("{}/fixture.py", test::clients::SOAK);
+    run(Command::new("python3").args(["-B", &script, version]).arg(&old).env("BATON", &old))
 }
 
 /// Upgrades a cluster from an earlier commit node by node.

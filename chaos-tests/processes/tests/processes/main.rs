@@ -9,6 +9,7 @@ mod full_disks;
 mod languages;
 mod metrics;
 mod nodes;
+mod old_data;
 mod secure;
 mod steps;
 mod zones;
