@@ -40,14 +40,10 @@ pub(crate) fn parse<B: Backend>(
 ) -> Result<ChangeTicket, ApiError> {
     let invalid = || ApiError::invalid_field(field, "a ticket has 32 hexadecimal digits");
     let ticket = parse_hex128(text).ok_or_else(invalid)?;
-    if !has_tickets(node) {
+    if node.metadata().feature_level < FeatureLevel::V0_9 {
         return Err(not_enabled_yet());
     }
     Ok(ticket.into())
-}
-
-pub(crate) fn has_tickets<B: Backend>(node: &B) -> bool {
-    node.metadata().feature_level >= FeatureLevel::V0_9
 }
 
 pub(crate) fn not_enabled_yet() -> ApiError {

@@ -6,7 +6,7 @@ use crate::{
     extract::{InBody, InPath},
     group_request::request_group,
     json::Json,
-    ticket_header::{has_tickets, not_enabled_yet, parse},
+    ticket_header::{not_enabled_yet, parse},
 };
 use axum::extract::State;
 use baton_api_types::{TicketRequest, TicketResponse, hex128};
@@ -41,17 +41,14 @@ pub async fn for_metadata<B: Backend>(
 /// None while a leader may run a version without tickets.
 fn order<B: Backend>(node: &B, request: TicketRequest) -> Result<Option<TicketOrder>, ApiError> {
     let replaces = request.replaces.map(|text| parse(node, "replaces", &text)).transpose()?;
-    if has_tickets(node) {
-        return Ok(Some(TicketOrder { valid_for_ms: request.valid_for_ms, replaces }));
+    match node.metadata().feature_level {
+        level if level >= FeatureLevel::V0_9 => {
+            Ok(Some(TicketOrder { valid_for_ms: request.valid_for_ms, replaces }))
+        }
+        // A new cluster has such a level for a moment.
+        level if level < FeatureLevel::OLDEST_SERVED => Err(not_enabled_yet()),
+        _ => Ok(None),
     }
-    // A new cluster has the oldest level for a moment. In this order, because the node becomes
-    // ready when the level rises.
-    let is_starting = node.ready().is_err();
-    let level = node.metadata().feature_level;
-    if level >= FeatureLevel::V0_9 || (level == FeatureLevel::OLDEST && is_starting) {
-        return Err(not_enabled_yet());
-    }
-    Ok(None)
 }
 
 fn response(ticket: Option<ChangeTicket>) -> Json<TicketResponse> {

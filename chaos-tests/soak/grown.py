@@ -1,6 +1,6 @@
 """Upgrades a cluster that has grown under a version without a history budget.
 
-The cluster must open whole within 900 MiB, and trim its history only after `baton upgrade finish`.
+The cluster must open whole within 900 MiB, and trim its history only after three days.
 `cargo xtask soak grown` runs this script with release builds.
 """
 
@@ -9,13 +9,12 @@ import signal
 
 from age_groups import Group, History, for_each, pass_month
 from age_sweep import RECORDS_MAX, Sweep, create_parser, find_binary, stored_mib
-from cluster import Node, wait_until
+from cluster import Node
 from exhaust import peak_mib
 
 PEAK_LIMIT_MIB = 900
 # state/ and the snapshots exceed this size before the upgrade, and end below it.
 STORED_MIB = 1_000
-OLD_LEVEL = 6
 MONTHS_MIN, MONTHS_MAX = 12, 36
 WARNING = "history exceeds its budget"
 
@@ -37,13 +36,11 @@ class Upgrade:
             self.grow()
         assert self.before, "there is no grown cluster to upgrade"
         for step in (
-            self.upgrade_each_node,
-            self.sweep.check_state,
-            self.roll_back_one_node,
+            self.upgrade_all_nodes,
             self.check_nothing_is_lost,
             self.check_warning,
             self.check_export,
-            self.finish_upgrade,
+            self.let_three_days_pass,
             self.restart_each_node,
             self.sweep.check_state,
             self.sweep.check_trimmed_histories,
@@ -68,35 +65,24 @@ class Upgrade:
         reads += [(group, f"?key={group.keys[0]}") for group in self.large]
         self.before = {(group, query): group.read_history(query) for group, query in reads}
 
-    def restart(self, node: Node, binary: str, what: str) -> None:
+    def restart(self, node: Node, what: str) -> None:
         """Only the quiet groups change, because a new record can displace a busy group's oldest."""
         self.sweep.stop(node, how=signal.SIGTERM)
         for_each(self.sweep.quiet, Group.deploy)
-        node.binary = binary
         seconds = self.sweep.start(node)
         self.sweep.wait_until_healthy()
         sizes = f"a peak of {peak_mib(node)} MiB, {stored_mib(node)} MiB stored"
         print(f"node {node.number} {what} in {seconds:.1f} s: {sizes}", flush=True)
 
-    def upgrade_each_node(self) -> None:
+    def upgrade_all_nodes(self) -> None:
         for node in self.nodes:
-            self.restart(node, self.sweep.baton, "upgraded")
-
-    def roll_back_one_node(self) -> None:
-        try:
-            self.restart(self.nodes[0], self.old, "rolled back")
-            # Without this node, every quorum needs the node that was rolled back.
-            self.restart(self.nodes[1], self.sweep.baton, "restarted")
-            self.sweep.check_state()
-        finally:
-            self.restart(self.nodes[0], self.sweep.baton, "upgraded again")
-
-    def read_levels(self) -> list[float]:
-        return [sum(node.metric("baton_feature_level")) for node in self.nodes]
+            self.sweep.stop(node, how=signal.SIGTERM)
+            node.binary = self.sweep.baton
+        seconds = self.sweep.start(*self.nodes)
+        self.sweep.wait_until_healthy()
+        print(f"upgraded in {seconds:.1f} s: peaks of {list(map(peak_mib, self.nodes))} MiB")
 
     def check_nothing_is_lost(self) -> None:
-        levels = self.read_levels()
-        self.sweep.check(set(levels) == {OLD_LEVEL}, f"the level stays {OLD_LEVEL}", str(levels))
         self.sweep.check_state()
         for (group, query), before in self.before.items():
             now = group.read_history(query) if query else self.sweep.check_history(group)
@@ -127,16 +113,18 @@ class Upgrade:
         complete = [record["revision"] for record in records if not record.get("incomplete")]
         self.sweep.check(complete == expected, "an export is complete", group.name)
 
-    def finish_upgrade(self) -> None:
-        printed = self.sweep.operate("upgrade finish").strip()
-        print(printed, flush=True)
-        assert self.nodes[0].metric("baton_history_budget_bytes"), "there is no history budget"
-        wait_until("the feature level is raised", lambda: min(self.read_levels()) > OLD_LEVEL)
+    def let_three_days_pass(self) -> None:
+        for node in self.nodes:
+            path = node.data / "upgrade.json"
+            path.write_text(
+                json.dumps(json.loads(path.read_text()) | {"keeps_history_until_ms": 0})
+            )
+            self.restart(node, "restarted")
         self.sweep.wait_until_trimmed()
 
     def restart_each_node(self) -> None:
         for node in self.nodes:
-            self.restart(node, self.sweep.baton, "restarted")
+            self.restart(node, "restarted")
         for node in self.nodes:
             what = "state/ with the snapshots"
             self.sweep.check_below(what, node, stored_mib(node), self.stored_limit_mib)

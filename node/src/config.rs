@@ -33,6 +33,8 @@ pub struct NodeConfig {
     pub state_budget: u64,
     /// How many bytes of history this node keeps, see [`history_budget`].
     pub history_budget: u64,
+    /// The Unix time in ms before which this node deletes no history for that budget.
+    pub keeps_history_until_ms: u64,
     /// How many bytes the responses to large reads may take, see [`read_budget`].
     pub read_budget: usize,
     /// A node that has made no progress for this time is stalled.
@@ -69,6 +71,7 @@ impl Default for NodeConfig {
             limits: Limits::default(),
             state_budget: state_budget(8 << 30),
             history_budget: history_budget(8 << 30),
+            keeps_history_until_ms: 0,
             read_budget: read_budget(8 << 30),
             stall_ms: 4_000,
             steady_ms: 30_000,

@@ -32,6 +32,12 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
         let reason = "this version cannot read the request".into();
         return encode(FeatureLevel::OLDEST, &PeerResponse::NotExecuted(reason));
     };
+    // A status always has level 1, and so does the registration of a node that runs 0.8.
+    let is_exempt = matches!(request, PeerRequest::Ping(_) | PeerRequest::Meta(_));
+    if level < FeatureLevel::OLDEST_SERVED && !is_exempt {
+        let reason = "the cluster has raised its feature level: retry".into();
+        return encode(level, &PeerResponse::NotExecuted(reason));
+    }
     let size = inner.forwarded_size(&request);
     // Boxed to keep the future of a long poll small.
     match request {

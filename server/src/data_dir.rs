@@ -252,6 +252,9 @@ impl DataDir {
                  start it with --node-id {owner}",
                 dir.display()
             ),
+            Some(node) if node.cluster.is_some() && node.format < FeatureLevel::V0_5.0 => {
+                (node, Origin::WithoutHistoryBudget)
+            }
             Some(node) => (node, Origin::Existing),
             None if has_files(&wal) => bail!(
                 "{} has a log but no node.json; restore the file from a backup, or start with an \

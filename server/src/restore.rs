@@ -197,7 +197,7 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
     if fresh_metadata(node).await.cluster_id == 0 {
         tracing::info!(path = %path.display(), "restoring a backup");
         let summary = Summary::read(path)?;
-        raise_level(node, &summary).await;
+        node.feature_level_above(FeatureLevel::OLDEST_SERVED.0 - 1).await;
         let last_token = summary.last_token.max(token_floor(path)?);
         restore_metadata(node, path).await?;
         check_topics(&summary, &node.metadata())?;
@@ -222,24 +222,6 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
     }
     let _ = fs::remove_file(path.with_file_name(FLOOR_FILE_NAME));
     fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))
-}
-
-/// Earlier versions cannot read the command that creates a restored cluster. The new cluster has no
-/// earlier version to return to, so it need not wait.
-async fn raise_level(node: &Node, summary: &Summary) {
-    let settings = || summary.settings.iter().filter_map(|name| Setting::named(name));
-    let is_too_low = |level| {
-        level == FeatureLevel::OLDEST
-            || summary.keys > 0 && level < FeatureLevel::V0_3
-            || summary.has_suspensions && level < FeatureLevel::V0_4
-            || settings().any(|setting| !setting.is_known_at(level))
-    };
-    while is_too_low(node.metadata().feature_level) {
-        if let Some((level, _)) = node.cluster().next_feature_level {
-            let _ = node.change_metadata(MetaCommand::RaiseFeatureLevel { level }).await;
-        }
-        tokio::time::sleep(RETRY_INTERVAL).await;
-    }
 }
 
 async fn fresh_metadata(node: &Node) -> Arc<Metadata> {

@@ -202,6 +202,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
         limits: limits(&options),
         state_budget: state_budget(profile.memory),
         history_budget: history_budget(profile.memory),
+        keeps_history_until_ms: data.upgrade.keeps_history_until_ms,
         read_budget: read_budget(profile.memory),
         topics_from_upstream: gateway.is_some(),
         node: id,

@@ -5,10 +5,12 @@
 //! makes this time independent of restarts. Earlier versions ignore the file. They change `LOCK`
 //! though, as every version does at its start: if it is not as this version has left it, another one
 //! has run in between, and the time begins again.
+//!
+//! The file also protects the history of a version that had no history budget, for the same time.
 
 use crate::data_dir::{self, Lock};
 use baton_coordinator::types::encoding::FeatureLevel;
-use baton_node::Node;
+use baton_node::{Clock, Node};
 use serde::{Deserialize, Serialize};
 use std::{
     fs,
@@ -29,6 +31,8 @@ struct UpgradeFile {
     since_ms: u64,
     /// When this version last changed `LOCK`.
     lock_changed_ns: u64,
+    #[serde(default)]
+    keeps_history_until_ms: u64,
 }
 
 /// How a data directory came into being.
@@ -36,6 +40,8 @@ struct UpgradeFile {
 pub enum Origin {
     /// It existed before this start.
     Existing,
+    /// It belongs to a cluster whose history has never had a budget.
+    WithoutHistoryBudget,
     /// New, for a node that joins a cluster. The cluster may have data of an earlier version.
     Joining,
     /// New, for a node of a new cluster. There is no earlier version to return to.
@@ -49,18 +55,30 @@ pub struct UpgradeTime {
     lock_changed_ns: u64,
     /// Unix time. None: since this start, whose time the node knows once it has compared its clock.
     since_ms: Option<u64>,
+    /// The Unix time before which the node deletes no history for its budget.
+    pub keeps_history_until_ms: u64,
 }
 
 impl UpgradeTime {
     /// `lock` is the lock that this process holds on `dir`.
     pub fn read(dir: &Path, lock: &Lock, origin: Origin) -> UpgradeTime {
         let (path, level) = (dir.join(FILE_NAME), FeatureLevel::NEWEST.0);
-        let known = fs::read(&path)
+        let stored = fs::read(&path)
             .ok()
-            .and_then(|bytes| serde_json::from_slice::<UpgradeFile>(&bytes).ok())
+            .and_then(|bytes| serde_json::from_slice::<UpgradeFile>(&bytes).ok());
+        let known = stored
             .filter(|f| f.level == level && Some(f.lock_changed_ns) == lock.changed_before_ns);
         let since_ms = known.map(|f| f.since_ms).or((origin == Origin::Forming).then_some(0));
-        let time = UpgradeTime { path, lock_changed_ns: lock.changed_ns, since_ms };
+        // The time counts from the last start at the old level, because nothing is served before.
+        let keeps_history_until_ms = match origin {
+            Origin::WithoutHistoryBudget => {
+                let now = Duration::from_micros(Clock::system().now().wall_us);
+                (now + ROLLBACK_WINDOW).as_millis() as u64
+            }
+            _ => stored.map_or(0, |f| f.keeps_history_until_ms),
+        };
+        let lock_changed_ns = lock.changed_ns;
+        let time = UpgradeTime { path, lock_changed_ns, since_ms, keeps_history_until_ms };
         since_ms.inspect(|since_ms| time.store(*since_ms));
         time
     }
@@ -77,7 +95,8 @@ impl UpgradeTime {
 
     fn store(&self, since_ms: u64) {
         let level = FeatureLevel::NEWEST.0;
-        let file = UpgradeFile { level, since_ms, lock_changed_ns: self.lock_changed_ns };
+        let UpgradeTime { lock_changed_ns, keeps_history_until_ms, .. } = *self;
+        let file = UpgradeFile { level, since_ms, lock_changed_ns, keeps_history_until_ms };
         let text = serde_json::to_string_pretty(&file).expect("numbers can be written as JSON");
         // Without the file the time begins again at the next start, which harms nobody.
         if let Err(e) = data_dir::write_new(&self.path, text.as_bytes(), 0o644) {
@@ -124,6 +143,22 @@ mod tests {
         fs::remove_dir_all(&dir).unwrap();
         assert_eq!(start(Origin::Forming), 0, "a new cluster has no earlier version");
         assert_eq!(start(Origin::Existing), 0);
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn history_without_a_budget_is_kept_for_three_days_across_restarts() {
+        let dir = std::env::temp_dir().join(format!("baton-history-{}", std::process::id()));
+        let start = |origin| {
+            let time = UpgradeTime::read(&dir, &data_dir::lock(&dir, "a node").unwrap(), origin);
+            time.store(1);
+            Duration::from_millis(time.keeps_history_until_ms)
+        };
+        assert_eq!(start(Origin::Existing), Duration::ZERO);
+        let before = Duration::from_micros(Clock::system().now().wall_us);
+        let until = start(Origin::WithoutHistoryBudget);
+        assert!(until.as_secs() >= (before + ROLLBACK_WINDOW).as_secs());
+        assert_eq!(start(Origin::Existing), until);
         fs::remove_dir_all(&dir).unwrap();
     }
 }

@@ -8,7 +8,7 @@ mod stress;
 
 use crate::{
     arguments::{VALUES, values},
-    bugs,
+    bugs, build_commit,
     cargo::{
         BINARIES, cargo, cargo_command, run as run_command, run_package, simulated_command,
         target_dir,
@@ -17,7 +17,7 @@ use crate::{
     report::Report,
     simulate_cluster,
     test::{
-        clients::{LIBRARIES, build_typescript},
+        clients::{LIBRARIES, SOAK, build_typescript},
         soak_simulations,
     },
     test_clients, upgrade,
@@ -50,7 +50,7 @@ const PARTS: &[Part] = &[
     },
     Part { name: "clippy", what: "the Clippy runs of `lint`", run: clippy },
     Part { name: "bugs", what: "every seeded bug is found", run: bugs::detect },
-    Part { name: "upgrade", what: "upgrades from earlier versions under load", run: upgrades },
+    Part { name: "upgrade", what: "a rolling upgrade and rollback under load", run: upgrades },
     Part {
         name: "compatibility",
         what: "the tests of released libraries pass with today's",
@@ -122,7 +122,7 @@ const PARTS: &[Part] = &[
     Part {
         name: "kubernetes",
         what: "the manual's procedures on the cluster in BATON_KUBECONFIG",
-        run: || kubernetes::check(releases::commit("0.4.0")?),
+        run: || kubernetes::check(releases::previous()),
     },
     Part { name: "platforms", what: "macOS and Windows pass the compiler", run: platforms::check },
 ];
@@ -228,7 +228,15 @@ pub fn members() -> Result<()> {
 }
 
 fn upgrades() -> Result<()> {
-    releases::all().try_for_each(|(_, commit)| upgrade(commit))
+    // The last release that this version does not serve beside.
+    let old = build_commit(releases::commit("0.7.0")?, "dev")?.join("debug/baton");
+    cargo("build -p baton-server")?;
+    runbook::python(
+        std::process::Command::new("python3")
+            .arg(format!("{SOAK}/old_peer.py"))
+            .env("OLD_BATON", old),
+    )?;
+    upgrade(releases::previous())
 }
 
 fn nemesis() -> Result<()> {

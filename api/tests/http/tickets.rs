@@ -56,7 +56,6 @@ async fn node_below_level_10_issues_no_ticket_and_never_drops_one() {
 #[tokio::test]
 async fn new_cluster_lets_a_client_wait_for_its_ticket() {
     let fake = Fake::at_level(FeatureLevel::OLDEST);
-    fake.0.lock().unwrap().not_ready = true;
     let at = start(&fake).await;
     for route in ROUTES {
         call(at, "POST", route, ORDER).await.problem("NOT_READY");

@@ -13,7 +13,6 @@ use crate::{
     raft_group::{META, RaftGroup},
     state::inner::Inner,
 };
-use baton_coordinator::types::encoding::FeatureLevel;
 use baton_raft::NodeId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -29,7 +28,7 @@ pub async fn follow(inner: Arc<Inner>) {
         for (node, address) in reported_moves(&inner) {
             raft.report_address(node, &address);
         }
-        if inner.meta.image().feature_level >= FeatureLevel::V0_2
+        if inner.has_served_level()
             && let Err(error) = raft.begin_to_count_starts().await
         {
             tracing::debug!(%error, "this node's start has not been recorded yet");

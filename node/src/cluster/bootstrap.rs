@@ -11,6 +11,7 @@
 
 use crate::{
     errors::{MetaRequestError, StartError},
+    health::upgrade::describe_old_peer,
     messages::{
         peer::{PeerRequest, PeerResponse},
         status::Phase,
@@ -20,7 +21,10 @@ use crate::{
     requests::forward,
     state::inner::{Inner, Node},
 };
-use baton_coordinator::types::topics::{CounterFloors, MetaCommand, MetaError};
+use baton_coordinator::types::{
+    encoding::FeatureLevel,
+    topics::{CounterFloors, MetaCommand, MetaError},
+};
 use baton_raft::NodeId;
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -40,6 +44,11 @@ pub async fn check_peers(inner: &Arc<Inner>) -> Result<(), StartError> {
         let mut silent = Vec::new();
         for peer in waiting {
             match forward::call(inner, peer, &PeerRequest::Ping(own.clone()), PING_TIMEOUT).await {
+                Ok(PeerResponse::Pong(status))
+                    if status.newest_level < FeatureLevel::OLDEST_SERVED =>
+                {
+                    return Err(StartError::Config(describe_old_peer(peer)));
+                }
                 Ok(PeerResponse::Pong(status)) if status.phase == Phase::Member => {
                     return Err(StartError::ClusterExists { node, peer });
                 }
@@ -85,6 +94,11 @@ pub async fn join(inner: &Arc<Inner>) -> Result<(), StartError> {
         for peer in inner.other_nodes() {
             let ping = PeerRequest::Ping(inner.own_status());
             match forward::call(inner, peer, &ping, PING_TIMEOUT).await {
+                Ok(PeerResponse::Pong(status))
+                    if status.newest_level < FeatureLevel::OLDEST_SERVED =>
+                {
+                    return Err(StartError::Config(describe_old_peer(peer)));
+                }
                 Ok(PeerResponse::Pong(status)) if status.phase == Phase::Member => {
                     cluster_exists = true;
                     if status.shards != inner.config.shards {

@@ -1,7 +1,6 @@
 //! Keeps the history of each shard within its share of the history budget (`safety.md` 29).
 
 use crate::{config::history_budget, locks::lock, state::inner::Inner};
-use baton_coordinator::types::encoding::FeatureLevel;
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
@@ -23,7 +22,8 @@ impl Inner {
     }
 }
 
-/// Trims the shards that this node leads. Below feature level 7 it only announces that.
+/// Trims the shards that this node leads. History from a version without a budget gets a
+/// warning first.
 pub async fn trim_history(inner: Arc<Inner>) {
     let mut warn_at = 0;
     loop {
@@ -32,7 +32,7 @@ pub async fn trim_history(inner: Arc<Inner>) {
             shard.history_bytes.store(bytes, Relaxed);
         }
         let share = inner.history_budget() / u64::from(inner.config.shards);
-        if inner.meta.image().feature_level < FeatureLevel::V0_5 {
+        if inner.config.clock.now().wall_us / 1_000 < inner.config.keeps_history_until_ms {
             if inner.now() >= warn_at && inner.history_bytes().any(|bytes| bytes > share) {
                 warn_at = inner.now() + WARNING_INTERVAL_MS;
                 announce_trimming(&inner, share);
@@ -58,8 +58,8 @@ fn announce_trimming(inner: &Inner, share: u64) {
         history_mib = inner.history_bytes().sum::<u64>().div_ceil(MIB),
         to_delete_mib = excess.div_ceil(MIB),
         memory_mib_to_keep = needed.div_ceil(history_budget(MIB)),
-        "the history exceeds its budget, so the largest groups lose their oldest records when the \
-         upgrade finishes; export them with `baton group history GROUP --full -o json`, or give \
-         every node more memory"
+        "the history exceeds its budget, so the largest groups lose their oldest records three \
+         days after the upgrade; export them with `baton group history GROUP --full -o json`, or \
+         give every node more memory"
     );
 }

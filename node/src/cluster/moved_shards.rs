@@ -23,7 +23,7 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn remove_moved(inner: Arc<Inner>) {
     loop {
         baton_raft::tick::sleep(REMOVAL_INTERVAL).await;
-        if !inner.data_is_on_members() {
+        if !inner.has_served_level() {
             continue;
         }
         for shared in &inner.shards {

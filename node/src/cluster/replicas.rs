@@ -32,7 +32,7 @@ pub async fn place_shards(inner: Arc<Inner>) {
     }
     loop {
         baton_raft::tick::sleep(PLACE_INTERVAL).await;
-        let Some(meta) = inner.group(META) else { continue };
+        let Some(meta) = inner.group(META).filter(|_| inner.has_served_level()) else { continue };
         let mut nodes = meta.members();
         let Some(cluster) = meta.settled_voters() else { continue };
         nodes.retain(|node, _| cluster.contains(node));

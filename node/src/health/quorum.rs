@@ -15,10 +15,7 @@ use crate::{
         outages::{Outage, SHORTEST_MS},
     },
 };
-use baton_coordinator::types::{
-    encoding::FeatureLevel,
-    ids::{GroupId, Millis},
-};
+use baton_coordinator::types::ids::{GroupId, Millis};
 use baton_raft::NodeId;
 use std::{
     collections::BTreeMap,
@@ -124,9 +121,8 @@ impl Inner {
             return Some("this node has not received all topics and settings yet".into());
         };
         let starts = since < Duration::from_millis(START_MS);
-        // A new cluster has the oldest feature level for a moment.
-        if starts && self.meta.image().feature_level == FeatureLevel::OLDEST {
-            return Some("the cluster has not enabled its features yet".into());
+        if !self.has_served_level() {
+            return Some("the cluster has not raised its feature level yet".into());
         }
         self.shard_groups().find_map(|group| {
             let shard = group.shard();

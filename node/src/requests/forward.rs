@@ -48,7 +48,7 @@ pub async fn exchange(
         .ok_or_else(|| PeerCallError::NotExecuted("this node is starting".into()))?;
     let body = match request {
         PeerRequest::Ping(status) => encode_status(request, status),
-        _ => encode(inner.meta.image().feature_level, request),
+        _ => encode(inner.request_level(), request),
     };
     let delivery = delivery_of(request);
     let sent = if delivery == Delivery::Bulk && is_read(request) {

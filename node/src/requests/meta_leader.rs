@@ -47,6 +47,9 @@ impl Inner {
             let reason = format!("{}. Nothing was changed", group.describe_full_disks());
             return PeerResponse::OutcomeUnknown(reason);
         }
+        if !self.has_served_level() && !matches!(command, MetaCommand::RaiseFeatureLevel { .. }) {
+            return PeerResponse::NotExecuted("the cluster is raising its feature level".into());
+        }
         let propose = async {
             // Held until Raft has queued the change, so that no later change overtakes it.
             let mut tickets = self.meta_tickets.lock().await;

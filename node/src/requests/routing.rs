@@ -21,7 +21,6 @@ use baton_coordinator::{
     command::{Command, GroupError, Request, Response},
     types::{
         change_tickets::{ChangeTicket, TicketOrder},
-        encoding::FeatureLevel,
         ids::Millis,
         topics::{MetaCommand, Metadata},
     },
@@ -291,7 +290,6 @@ impl Node {
         ticket: Option<ChangeTicket>,
     ) -> BoxFuture<'_, Result<u64, MetaRequestError>> {
         Box::pin(async move {
-            wait_for_first_level(&self.0, &command).await;
             let call = match ticket {
                 Some(ticket) => PeerRequest::MetaWithTicket(command, ticket),
                 None => PeerRequest::Meta(command),
@@ -327,15 +325,4 @@ pub fn require_connected_client() -> Result<(), MetaRequestError> {
         leader_http: None,
         retry_after_ms: meta_retry_after_ms(),
     })
-}
-
-const FIRST_LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// A new cluster is ready a moment before it leaves the oldest level. A command that needs a later
-/// one waits for that.
-async fn wait_for_first_level(inner: &Inner, command: &MetaCommand) {
-    let raised = inner
-        .meta
-        .wait(|m| m.feature_level > FeatureLevel::OLDEST || m.check_level(command).is_ok());
-    let _ = tokio::time::timeout(FIRST_LEVEL_TIMEOUT, raised).await;
 }

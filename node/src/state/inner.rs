@@ -24,6 +24,7 @@ use baton_coordinator::{
     shard::shard_of,
     types::{
         change_tickets::ChangeTickets,
+        encoding::FeatureLevel,
         ids::{GroupId, Millis},
         shared_map::SharedMap,
         state::Group,
@@ -168,6 +169,17 @@ impl Inner {
             pauses: Mutex::new(Pauses::new(config.clock.mono_ms())),
             config,
         })
+    }
+
+    /// Whether this node's metadata has a feature level whose rules this version knows
+    /// (`safety.md` 27).
+    pub fn has_served_level(&self) -> bool {
+        self.meta.image().feature_level >= FeatureLevel::OLDEST_SERVED
+    }
+
+    /// The feature level of this node's requests to its peers.
+    pub fn request_level(&self) -> FeatureLevel {
+        self.meta.image().feature_level.max(FeatureLevel::OLDEST_SERVED)
     }
 
     pub fn now(&self) -> Millis {

@@ -5,7 +5,10 @@ use crate::{
     locks::lock,
     replica::{latency::between, state_machine::SharedShard},
 };
-use baton_coordinator::{shard::Now, types::ids::Term};
+use baton_coordinator::{
+    shard::Now,
+    types::{encoding::FeatureLevel, ids::Term},
+};
 use baton_raft::{GroupHandle, GroupStatus};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -65,7 +68,7 @@ impl ShardDriver {
     }
 
     /// Starts to serve the shard after a catch-up (`safety.md` 19). Tries again later if the
-    /// catch-up failed or the leadership has changed.
+    /// catch-up failed, the leadership has changed, or the feature level is too old (`safety.md` 27).
     pub(super) fn start_leading(&mut self, catch_up: Result<(), String>, now: Now) {
         let (term, is_leader) = self.group.term_and_leadership();
         if catch_up.is_err()
@@ -73,6 +76,7 @@ impl ShardDriver {
             || term != self.catch_up_term
             || !self.clock.peers.are_compared(now.mono_ms)
             || self.shared.stopped().is_some()
+            || self.meta.image().feature_level < FeatureLevel::OLDEST_SERVED
         {
             self.catch_up_retry = now.mono_ms + RETRY_MS;
             return;
