@@ -1,7 +1,7 @@
 //! Requests to the leader of a group.
 
 use crate::{
-    backend::{Backend, BackendError},
+    backend::Backend,
     caller::Caller,
     error::ApiError,
     limits::{LARGE_READ_TIMEOUT_MS, TIMEOUT_MS_MAX, time_limits},
@@ -9,34 +9,10 @@ use crate::{
 };
 use baton_api_types::MetaQuery;
 use baton_coordinator::{
-    command::{Command, GroupError, Request, Response},
-    types::{encoding::FeatureLevel, ids::GroupId},
+    command::{Command, Request, Response},
+    types::ids::GroupId,
 };
 use baton_node::is_in_large_read;
-
-/// Refuses a command while the leader may run a version that cannot read all of it.
-pub(crate) fn require_level<B: Backend>(node: &B, level: FeatureLevel) -> Result<(), ApiError> {
-    if node.metadata().feature_level < level {
-        return Err(refusal(node, BackendError::Group(GroupError::UpgradeIncomplete)));
-    }
-    Ok(())
-}
-
-/// The error for a failed command. A new cluster has the oldest feature level for a moment, and a
-/// leader can learn of a new level late. The client must then retry, not finish an upgrade.
-pub(crate) fn refusal<B: Backend>(node: &B, error: BackendError) -> ApiError {
-    if error != BackendError::Group(GroupError::UpgradeIncomplete) {
-        return error.into();
-    }
-    // In this order, because the node becomes ready when the level rises.
-    let is_starting = node.ready().is_err();
-    let level = node.metadata().feature_level;
-    if level == FeatureLevel::NEWEST || (level == FeatureLevel::OLDEST && is_starting) {
-        let reason = "the cluster has not enabled its features yet".into();
-        return BackendError::Group(GroupError::Unavailable { reason }).into();
-    }
-    error.into()
-}
 
 /// Sends a command to a group and waits for the response.
 pub(crate) async fn request_group<B: Backend>(
@@ -67,14 +43,7 @@ pub(crate) async fn request_group_slowly<B: Backend>(
     command: Command,
 ) -> Result<Response, ApiError> {
     let principal = caller.authenticated_name().map(String::from);
-    // The leader must know the feature level that this node knows.
-    let min_meta_revision = node.metadata().revision;
-    send(
-        node,
-        Request { principal, min_meta_revision, ..request(group, command) },
-        Some(TIMEOUT_MS_MAX),
-    )
-    .await
+    send(node, Request { principal, ..request(group, command) }, Some(TIMEOUT_MS_MAX)).await
 }
 
 /// As `request_group`, but the leader must know the revision of topics and settings in `q`.
@@ -102,5 +71,5 @@ async fn send<B: Backend>(
     let timeout_ms = timeout_ms.or(is_in_large_read().then_some(LARGE_READ_TIMEOUT_MS));
     let (budget_ms, deadline) = time_limits(timeout_ms, 0);
     let response = node.request(Request { budget_ms: Some(budget_ms), ..request }, deadline).await;
-    response.map_err(|error| refusal(node, error))
+    Ok(response?)
 }

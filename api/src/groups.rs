@@ -7,7 +7,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::{request_group, request_group_as, request_group_at, require_level},
+    group_request::{request_group, request_group_as, request_group_at},
     json::Json,
     limits::PAGE_MAX,
     metadata::{WithRevision, change_metadata, with_revision},
@@ -24,7 +24,6 @@ use baton_coordinator::{
     types::ids::{GroupId, MemberId},
     types::{
         config::Setting,
-        encoding::FeatureLevel,
         topics::{MetaCommand, Metadata},
     },
 };
@@ -125,7 +124,6 @@ pub async fn delete<B: Backend>(
 ) -> Result<StatusCode, ApiError> {
     let force = q.force.unwrap_or(false);
     let command = if q.keys == Some(true) && !force {
-        require_level(&node, FeatureLevel::V0_4)?;
         Command::Keys(KeysCommand::DeleteGroup)
     } else {
         Command::DeleteGroup { force }
@@ -265,7 +263,7 @@ pub async fn settings<B: Backend>(
     InPath(group): InPath<String>,
 ) -> Result<Json<SettingList>, ApiError> {
     let (image, group) = (node.fresh_metadata().await?, GroupId::from(group));
-    let defaults = Metadata { feature_level: image.feature_level, ..Metadata::default() };
+    let defaults = Metadata::default();
     let view = |setting: Setting| SettingView {
         name: setting.name().into(),
         value: image.sets(&group, setting).then(|| image.effective_config(&group).get(setting)),

@@ -6,7 +6,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::{request_group, request_group_slowly, require_level},
+    group_request::{request_group, request_group_slowly},
     json::Json,
     limits::{KEYS_BODY_MAX, PAGE_MAX},
     outdated::{OutdatedMark, mark_if_outdated},
@@ -17,7 +17,7 @@ use axum::extract::State;
 use baton_api_types::*;
 use baton_coordinator::{
     command::{self as core, Command, GroupError, KeysChange, KeysCommand, Response},
-    types::{encoding::FeatureLevel, ids::KeyName, names::check_id},
+    types::{ids::KeyName, names::check_id},
 };
 use baton_node::{GroupRead, ITEM_BYTES, KeySearch, Replicas};
 
@@ -43,7 +43,6 @@ pub async fn list_removed<B: Backend>(
     InPath(group): InPath<String>,
     InQuery(q): InQuery<KeysQuery>,
 ) -> ReadResult {
-    require_level(&node, FeatureLevel::V0_4)?;
     let (limit, after) = (page_size(q.limit), q.page.unwrap_or_default());
     let (prefix, first) = (q.prefix.unwrap_or_default(), after.as_str().into());
     let list = KeysCommand::ListRemoved { prefix, first, limit: (limit + LOOKAHEAD) as u32 };
@@ -127,9 +126,6 @@ pub async fn patch<B: Backend>(
     let reason = b.reason.unwrap_or_default();
     if b.suspend.is_empty() && !reason.is_empty() {
         return Err(ApiError::invalid_field("reason", "it requires keys in suspend"));
-    }
-    if !b.suspend.is_empty() || !b.resume.is_empty() {
-        require_level(&node, FeatureLevel::V0_4)?;
     }
     let add = b.add.into_iter().map(|new| (new.key.into(), new.weight)).collect();
     let [remove, suspend, resume] =

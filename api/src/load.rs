@@ -5,7 +5,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InPath, InQuery},
-    group_request::{request_group, require_level},
+    group_request::request_group,
     payload::Payload,
     reader::{ReadResult, Reader},
 };
@@ -14,7 +14,6 @@ use baton_api_types::{LoadQuery, Problem, code};
 use baton_coordinator::{
     command::{Command, Response},
     load::SLOT_MS,
-    types::encoding::FeatureLevel,
 };
 use baton_node::GroupRead;
 
@@ -24,7 +23,6 @@ pub async fn of_group<B: Backend>(
     InPath(group): InPath<String>,
     InQuery(q): InQuery<LoadQuery>,
 ) -> ReadResult {
-    require_level(&node, FeatureLevel::V0_3)?;
     let size = node.read_size(&group, GroupRead::Partitions).await;
     reader.respond(size, read(node, group, q)).await
 }

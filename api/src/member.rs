@@ -6,7 +6,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::{refusal, request_group_as, require_level},
+    group_request::request_group_as,
     json::Json,
     limits::{LARGE_BODY_MAX, time_limits},
 };
@@ -14,7 +14,6 @@ use axum::{Extension, extract::State, http::StatusCode};
 use baton_api_types::{HeartbeatRequest, HeartbeatResponse, LeaveQuery, MetaQuery};
 use baton_coordinator::{
     command::{Command, Heartbeat, Leave, Request, Response},
-    types::encoding::FeatureLevel,
     types::ids::{AssignmentRevision, GroupId, Incarnation, InstanceId, MemberId, TopicName},
     types::keys::keys_topic,
     types::state::ClientInfo,
@@ -81,7 +80,7 @@ pub async fn heartbeat<B: Backend>(
     };
     let mut claim = Some(claim);
     let response = tokio::select! { biased;
-        response = node.request(request, deadline) => response.map_err(|e| refusal(&node, e))?,
+        response = node.request(request, deadline) => response?,
         never = Claim::release_when_parked(&mut claim), if b.wait_ms > 0 => match never {},
     };
     match response {
@@ -130,7 +129,6 @@ pub async fn delete<B: Backend>(
             let incarnation = dead_incarnation(&q)?;
             let action = format!("declare member {member} dead (incarnation {incarnation})");
             caller.require_admin(&action, &group)?;
-            require_level(&node, FeatureLevel::V0_6)?;
             Command::DeclareDead { member, incarnation }
         }
         (true, ..) if is_static => {

@@ -6,7 +6,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::{request_group, request_group_at, require_level},
+    group_request::{request_group, request_group_at},
     json::Json,
     payload::Payload,
     reader::{ReadResult, Reader},
@@ -15,7 +15,6 @@ use axum::extract::State;
 use baton_api_types::*;
 use baton_coordinator::{
     command::{self as core, Command, CommitMember, KeysCommand, Response},
-    types::encoding::FeatureLevel,
     types::ids::{FencingToken, KeyName, MemberId, Partition, TopicName},
     types::keys::key_partition,
 };
@@ -176,10 +175,7 @@ pub async fn delete<B: Backend>(
 ) -> Result<Json<DeleteOffsetsResponse>, ApiError> {
     let command = match (q.topic, q.key) {
         (Some(topic), None) => Command::DeleteOffsets { topic: topic.into() },
-        (None, Some(key)) => {
-            require_level(&node, FeatureLevel::V0_4)?;
-            Command::Keys(KeysCommand::DeleteOffset { key: key.into() })
-        }
+        (None, Some(key)) => Command::Keys(KeysCommand::DeleteOffset { key: key.into() }),
         _ => return Err(ApiError::invalid_field("topic", "set either topic or key")),
     };
     match request_group(&node, group, command, None).await? {

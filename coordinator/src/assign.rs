@@ -231,12 +231,12 @@ fn balance<'a>(
     input: &'a AssignmentInput,
     load: &'a Measurements,
 ) -> (Assignment, TargetInputs, Explanation, Constraints<'a>) {
-    let (assignor, checkup) = (assignor_named(name), load.checkup.as_ref());
+    let (assignor, checkup) = (assignor_named(name), &load.checkup);
     let mut constraints = Constraints {
         input,
         g,
         checkup,
-        findings: checkup.map(|c| c.findings(g)).unwrap_or_default(),
+        findings: checkup.findings(g),
         probe: None,
         keeps_numbers_together: assignor.keeps_numbers_together(),
     };

@@ -13,7 +13,6 @@ use crate::{
     timer::{Timer, Timing},
     types::{
         config::Limits,
-        encoding::FeatureLevel,
         history::{MOVED_MAX, partly_listed},
         history_kind::HistoryKind,
         ids::*,
@@ -139,19 +138,16 @@ impl<'a> Draft<'a> {
         });
         changed.or(self.context.streams)
     }
-    /// The health of the group after this draft. None below feature level 6.
-    pub fn checkup(&self) -> Option<Checkup> {
-        let Context { metadata, health, now_ms: now, time_ms, .. } = *self.context;
-        if metadata.feature_level < FeatureLevel::V0_4 {
-            return None;
-        }
+    /// The health of the group after this draft.
+    pub fn checkup(&self) -> Checkup {
+        let Context { health, now_ms: now, time_ms, .. } = *self.context;
         let mut health = health.cloned().unwrap_or_default();
         for effect in &self.effects {
             if let Effect::NoteHealth(change) = effect {
                 health.change(change.clone(), now);
             }
         }
-        Some(Checkup { health, now, time_ms })
+        Checkup { health, now, time_ms }
     }
     /// Adds a record and applies it to the drafted group.
     pub fn add_record(&mut self, record: Record) {

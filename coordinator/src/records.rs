@@ -156,38 +156,37 @@ pub enum Record {
     PlaceTaken { from: MemberId, to: MemberId },
     /// These members hand their partitions over to others, or no longer do.
     Draining { members: Vec<MemberId>, draining: bool },
-    /// Keys were added, removed or reweighted. From feature level 5 on.
+    /// Keys were added, removed or reweighted.
     Keys(Box<KeysChanged>),
-    /// A new target assignment that differs little from the previous one. From feature level 5 on.
+    /// A new target assignment that differs little from the previous one.
     TargetChanged(Box<TargetChanged>),
-    /// A member is asked to prepare other partitions. From feature level 5 on.
+    /// A member is asked to prepare other partitions.
     Upcoming(Box<UpcomingChanged>),
-    /// A member has prepared partitions, or has failed to. From feature level 5 on.
+    /// A member has prepared partitions, or has failed to.
     Prepared(Box<PreparationsEnded>),
     /// A Kafka member has yet to report what it was granted at this revision or later (`safety.md`
-    /// 46). From feature level 6 on.
+    /// 46).
     Unseen { member: MemberId, since: AssignmentRevision },
-    /// From now on, a report without these partitions releases them. From feature level 6 on.
+    /// From now on, a report without these partitions releases them.
     Seen {
         member: MemberId,
         #[serde(with = "partition_list")]
         partitions: Vec<Partition>,
     },
-    /// These keys are suspended, or with None resumed. From feature level 6 on.
+    /// These keys are suspended, or with None resumed.
     Suspended { numbers: Vec<i32>, suspension: Option<Shared<Suspension>> },
-    /// The last member has crashed, at this wall-clock time. From feature level 6 on.
+    /// The last member has crashed, at this wall-clock time.
     Abandoned { at_ms: u64 },
-    /// Keys that were removed until this time of the shard can no longer be restored. From feature
-    /// level 6 on.
+    /// Keys that were removed until this time of the shard can no longer be restored.
     RemovedKeysExpired { time_ms: u64 },
-    /// These processes may have joined with `predecessor_dead`. From feature level 7 on.
+    /// These processes may have joined with `predecessor_dead`.
     Claimants { fingerprints: Vec<u32> },
-    /// The group forgets these former processes. From feature level 7 on.
+    /// The group forgets these former processes.
     TombstonesExpired(Box<Tombstones>),
     /// An administrator stated that this former member's process has exited, so it cannot join
-    /// again. From feature level 8 on.
+    /// again.
     DeclaredDead { member: MemberId, incarnation: Incarnation },
-    /// Generations and epochs continue above Kafka's. From feature level 8 on.
+    /// Generations and epochs continue above Kafka's.
     EpochInherited { epoch: Epoch },
 }
 

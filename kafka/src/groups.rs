@@ -92,11 +92,6 @@ pub trait GroupService: Send + Sync + 'static {
         Box::pin(std::future::ready(None))
     }
 
-    /// Whether clients must not know yet that the API is answered.
-    fn hides(&self, _key: i16) -> bool {
-        false
-    }
-
     /// The topics that a Kafka Streams application still needs.
     fn missing_topics(&self, _group: String) -> TopicsFuture<'_> {
         Box::pin(std::future::ready(MissingTopics::default()))

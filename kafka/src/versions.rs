@@ -95,7 +95,7 @@ pub fn response(upstream: &ApiVersionsResponse, groups: &dyn GroupService) -> Ap
         true => upstream.finalized_features.iter().any(|f| f.name == "group.version"),
         false => answered.iter().any(|(key, _)| *key == api::CONSUMER_GROUP_HEARTBEAT),
     };
-    for (key, versions) in answered.into_iter().filter(|(key, _)| !groups.hides(*key)) {
+    for (key, versions) in answered {
         let versions = match keys.get(&key) {
             Some(upstream) if WITH_OLD_VERSIONS.contains(&key) => {
                 *versions.start().min(upstream.start())..=*versions.end()

@@ -1,13 +1,8 @@
 //! Keys and routes.
 
 use crate::{admin::group_view, fake::*};
-use baton_api::Backend;
 use baton_api_types::{KEYS_MAX, KeyHash};
-use baton_coordinator::{
-    command::*,
-    routes::*,
-    types::{encoding::FeatureLevel, ids::*, topics::MetaCommand},
-};
+use baton_coordinator::{command::*, routes::*, types::ids::*};
 use serde_json::json;
 
 fn last_command(fake: &Fake) -> KeysCommand {
@@ -99,56 +94,6 @@ async fn a_key_selects_the_partition_of_a_topic_by_its_hash() {
     assert_eq!(selection, Selection::Partition(Partition::new("t", 166)));
     call(at, "GET", "/v1/groups/g/routes?topic=u", "").await.problem("UNKNOWN_TOPIC");
     call(at, "GET", "/v1/groups/g/routes?key=k&hash=crc32", "").await.problem("INVALID_FIELD");
-}
-
-#[tokio::test]
-async fn only_an_unfinished_upgrade_is_reported_as_one() {
-    let cases = [
-        (FeatureLevel::OLDEST, false, "UPGRADE_INCOMPLETE"),
-        (FeatureLevel::OLDEST, true, "UNAVAILABLE"),
-        (FeatureLevel::V0_2, true, "UPGRADE_INCOMPLETE"),
-        (FeatureLevel::NEWEST, false, "UNAVAILABLE"),
-    ];
-    let join = heartbeat().to_string();
-    let requests = [
-        ("PUT", "/v1/groups/g/keys", r#"{"keys":["a"]}"#),
-        ("POST", HEARTBEAT, &*join),
-        ("GET", "/v1/groups/g/load", ""),
-    ];
-    for (level, is_starting, code) in cases {
-        for (method, path, body) in requests {
-            let refusal = baton_api::BackendError::Group(GroupError::UpgradeIncomplete);
-            let fake = Fake::at_level(level).respond(Err(refusal));
-            fake.0.lock().unwrap().not_ready = is_starting;
-            call(start(&fake).await, method, path, body).await.problem(code);
-        }
-    }
-}
-
-#[tokio::test]
-async fn suspensions_are_refused_until_every_node_can_read_them() {
-    let fake = Fake::at_level(FeatureLevel::V0_3);
-    let at = start(&fake).await;
-    let requests = [
-        ("PATCH", "/v1/groups/g/keys", r#"{"resume":["a"]}"#),
-        ("DELETE", "/v1/groups/g/offsets?key=a", ""),
-        ("PATCH", "/v1/groups/g/keys", r#"{"suspend":["a"],"reason":"r"}"#),
-    ];
-    for (level, code, sent) in
-        [(FeatureLevel::V0_3, "UPGRADE_INCOMPLETE", 0), (FeatureLevel::V0_4, "UNAVAILABLE", 3)]
-    {
-        fake.change_metadata(MetaCommand::RaiseFeatureLevel { level }, None).await.unwrap();
-        for (method, path, body) in requests {
-            call(at, method, path, body).await.problem(code);
-        }
-        assert_eq!(fake.0.lock().unwrap().requests.len(), sent);
-    }
-    let KeysCommand::Change(c) = last_command(&fake) else { panic!("a change") };
-    assert_eq!((c.suspend, &*c.reason), (["a".into()].into(), "r"));
-    call(at, "PATCH", "/v1/groups/g/keys", r#"{"reason":"r"}"#).await.problem("INVALID_FIELD");
-    call(at, "DELETE", "/v1/groups/g/offsets?key=a&topic=t", "").await.problem("INVALID_FIELD");
-    // Older nodes reject unknown fields.
-    assert_eq!(json!(baton_api_types::KeysPatch::default()), json!({"add": [], "remove": []}));
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use baton_api::BackendError;
 use baton_api_types::code;
 use baton_coordinator::{
     command::*,
-    types::{encoding::FeatureLevel, ids::*, load::*},
+    types::{ids::*, load::*},
 };
 use serde_json::{Value, json};
 
@@ -70,8 +70,6 @@ async fn autoscaler_gets_an_error_and_no_number_while_the_load_is_unknown() {
     );
     let (reply, _) = get("", Ok(LoadView::default())).await;
     assert_eq!((reply.status, reply.json().get("members_needed")), (200, None));
-    let old = Fake::at_level(FeatureLevel::V0_2);
-    call(start(&old).await, "GET", LOAD, "").await.problem(code::UPGRADE_INCOMPLETE);
 }
 
 #[tokio::test]

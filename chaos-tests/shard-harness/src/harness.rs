@@ -39,6 +39,8 @@ pub struct ShardHarness {
     pub jobs: Vec<Job>,
     /// If false, jobs do not run by themselves.
     pub auto_jobs: bool,
+    /// Selects records that are removed from each entry, to get the state of a release without them.
+    pub omits: fn(&Record) -> bool,
     /// The state budget in bytes.
     pub budget: u64,
     /// Responses that nobody has taken yet, in order.
@@ -73,6 +75,7 @@ impl ShardHarness {
             committed: 0,
             jobs: Vec::new(),
             auto_jobs: true,
+            omits: |_| false,
             budget: u64::MAX,
             responses: Vec::new(),
             history: BTreeMap::new(),
@@ -80,14 +83,6 @@ impl ShardHarness {
         w.pass_metadata();
         w
     }
-    /// Starts at another feature level. Only a test of an old level or of an upgrade needs this.
-    pub fn at_level(mut self, level: FeatureLevel) -> Self {
-        assert!(self.shard.state().groups.is_empty(), "a cluster never lowers its feature level");
-        self.metadata.feature_level = level;
-        self.pass_metadata();
-        self
-    }
-
     pub fn change_metadata(&mut self, c: MetaCommand) {
         self.metadata.apply(&c).expect("valid metadata command");
         self.update_metadata();
@@ -156,7 +151,12 @@ impl ShardHarness {
             let free = self.budget.saturating_sub(self.shard.state_bytes());
             self.shard.set_budget(Budget { limit: self.budget, free });
             match self.shard.poll(self.now)? {
-                Action::Propose(entry) => return Some(entry),
+                Action::Propose(mut entry) => {
+                    for batch in &mut entry.batches {
+                        batch.records.retain(|record| !(self.omits)(record));
+                    }
+                    return Some(entry);
+                }
                 Action::RunJob(job) => self.jobs.push(job),
                 Action::Reply { ticket, result } => self.responses.push((ticket, result)),
             }

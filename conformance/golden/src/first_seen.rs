@@ -1,15 +1,34 @@
 //! The rule `first-seen`: Baton revokes no partition that its member has yet to report (`safety.md`
 //! 46), and Kafka does.
 //!
-//! The groups differ from then on. So each trace is replayed in full at the last feature level without
-//! the rule, and again at the newest level until the rule applies.
+//! The groups differ from then on. So each trace is replayed in full as if members reported
+//! every grant at once, and again with the rule until it applies.
 
-use baton_coordinator::types::{encoding::FeatureLevel, state::Group, topics::Metadata};
+use baton_coordinator::{
+    records::Record,
+    types::{state::Group, topics::Metadata},
+};
+use baton_shard_harness::ShardHarness;
 
 pub const FIRST_SEEN: &str = "first-seen";
 
-/// The feature levels at which every trace is replayed.
-pub const LEVELS: [FeatureLevel; 2] = [FeatureLevel::V0_3, FeatureLevel::NEWEST];
+/// One replay of a trace.
+#[derive(Clone, Copy, Debug)]
+pub enum Pass {
+    WithoutRule,
+    WithRule,
+}
+
+pub const PASSES: [Pass; 2] = [Pass::WithoutRule, Pass::WithRule];
+
+impl Pass {
+    pub fn prepare(self, mut harness: ShardHarness) -> ShardHarness {
+        if let Pass::WithoutRule = self {
+            harness.omits = |record| matches!(record, Record::Unseen { .. });
+        }
+        harness
+    }
+}
 
 /// Whether a rebalance is waiting for a member that has not reported all its grants.
 pub fn applies(group: Option<&Group>) -> bool {

@@ -41,8 +41,8 @@ pub fn run(folder: &Path) -> Result<Vec<FileReport>> {
 fn replay_trace(trace: &Trace, report: &mut FileReport) {
     let until = trace.exact_until.unwrap_or(trace.steps.len());
     let mut used = std::collections::BTreeSet::new();
-    for level in first_seen::LEVELS {
-        let mut replay = StreamsReplay::new(trace, level);
+    for pass in first_seen::PASSES {
+        let mut replay = StreamsReplay::new(trace, pass);
         for (i, step) in trace.steps.iter().enumerate().take(until) {
             match replay.step(step) {
                 Ok(None) => {}
@@ -59,7 +59,7 @@ fn replay_trace(trace: &Trace, report: &mut FileReport) {
                     break;
                 }
                 Err(why) => {
-                    let step = format!("{}#{i} at level {level}", trace.trace);
+                    let step = format!("{}#{i} in the pass {pass:?}", trace.trace);
                     return report.add(&step, Comparison::Unexplained(why));
                 }
             }

@@ -56,8 +56,8 @@ fn replay_trace(trace: &Trace, report: &mut FileReport) {
     // After this step Kafka's result depended on the order of a hash map.
     let until = trace.exact_until.unwrap_or(trace.steps.len());
     let mut used = BTreeSet::new();
-    for level in first_seen::LEVELS {
-        let mut world = TraceReplay::new(trace, level);
+    for pass in first_seen::PASSES {
+        let mut world = TraceReplay::new(trace, pass);
         for (i, step) in trace.steps.iter().enumerate().take(until) {
             let before = world.group().unwrap_or_default();
             let result = world.step(i, step);
@@ -72,7 +72,7 @@ fn replay_trace(trace: &Trace, report: &mut FileReport) {
                     break;
                 }
                 Err(why) => {
-                    let step = format!("{}#{i} at level {level}", trace.trace);
+                    let step = format!("{}#{i} in the pass {pass:?}", trace.trace);
                     return report.add(&step, Comparison::Unexplained(why));
                 }
             }

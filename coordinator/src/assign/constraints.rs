@@ -29,7 +29,7 @@ pub(super) enum Access {
 pub(super) struct Constraints<'a> {
     pub input: &'a AssignmentInput,
     pub g: &'a Group,
-    pub checkup: Option<&'a Checkup>,
+    pub checkup: &'a Checkup,
     pub findings: Findings,
     /// The working partition that this target moves although starts fail.
     pub probe: Option<Partition>,
@@ -128,7 +128,7 @@ impl<'a> Constraints<'a> {
     }
 
     pub fn failure(&self, p: &Partition) -> Option<&'a Stall> {
-        self.checkup?.health.stall(self.g, p).filter(|stall| stall.counts_as_failure())
+        self.checkup.health.stall(self.g, p).filter(|stall| stall.counts_as_failure())
     }
 
     /// A Kafka member would never report how the start went.
@@ -159,21 +159,13 @@ impl<'a> Constraints<'a> {
 }
 
 /// The member that works on the partition, and can continue to do so.
-pub fn staying_owner<'a>(
-    g: &'a Group,
-    checkup: Option<&Checkup>,
-    p: &Partition,
-) -> Option<&'a MemberId> {
+pub fn staying_owner<'a>(g: &'a Group, checkup: &Checkup, p: &Partition) -> Option<&'a MemberId> {
     working_owner(g, checkup, p).filter(|id| g.members[*id].stays())
 }
 
 /// An owner that is loading or failing has no work to protect.
-pub fn working_owner<'a>(
-    g: &'a Group,
-    checkup: Option<&Checkup>,
-    p: &Partition,
-) -> Option<&'a MemberId> {
-    g.working_member(p).filter(|_| checkup.is_none_or(|c| !c.is_stalled(g, p)))
+pub fn working_owner<'a>(g: &'a Group, checkup: &Checkup, p: &Partition) -> Option<&'a MemberId> {
+    g.working_member(p).filter(|_| !checkup.is_stalled(g, p))
 }
 
 /// Whether the member has the partition, returns to it as a static member, or prepares it for an

@@ -61,7 +61,7 @@ impl Assignor for Load {
 pub struct Measurements {
     pub measured: Measured,
     pub wall_ms: u64,
-    pub checkup: Option<Checkup>,
+    pub checkup: Checkup,
 }
 
 /// A group with its loads, in the numbers of its [`GroupSpec`].

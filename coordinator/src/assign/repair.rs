@@ -41,7 +41,7 @@ pub(super) fn repair(
         return id_mapping::named(c.input, &proposal.owners);
     }
     let is_held_back = |id: &&_| {
-        let has_given_up = c.checkup.is_some() && c.input.given_up.contains_key(*id);
+        let has_given_up = c.input.given_up.contains_key(*id);
         has_given_up || c.findings.probes.is_some() || !c.is_trusted(id)
     };
     inputs.passed_over = c.input.subscriptions.keys().filter(is_held_back).cloned().collect();

@@ -108,13 +108,13 @@ pub(super) fn stage(c: &mut Constraints, target: &mut Assignment) -> Planned {
 }
 
 /// Whether `m` has failed to prepare a move that can wait for another attempt.
-pub fn is_postponed(g: &Group, checkup: Option<&Checkup>, m: &Member, p: &Partition) -> bool {
+pub fn is_postponed(g: &Group, checkup: &Checkup, m: &Member, p: &Partition) -> bool {
     m.upcoming.moves.get(p).is_some_and(|x| x.state == Readiness::Failed) && can_wait(g, checkup, p)
 }
 
 /// Whether the partition stays with its owner for as long as the next one is not prepared.
-pub fn can_wait(g: &Group, checkup: Option<&Checkup>, p: &Partition) -> bool {
-    checkup.is_some() && g.config.cold_moves == 0 && staying_owner(g, checkup, p).is_some()
+pub fn can_wait(g: &Group, checkup: &Checkup, p: &Partition) -> bool {
+    g.config.cold_moves == 0 && staying_owner(g, checkup, p).is_some()
 }
 
 /// For each partition a member that could start to work on it at once.

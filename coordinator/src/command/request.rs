@@ -113,7 +113,7 @@ pub enum Command {
         key: Option<KeyName>,
     },
     /// An administrator states that this process has exited, which frees its partitions and holds
-    /// at once. From feature level 8 on.
+    /// at once.
     DeclareDead { member: MemberId, incarnation: Incarnation },
     /// Returns a ticket for one change of the group, which need not exist. From feature level 10
     /// on.
@@ -125,7 +125,7 @@ pub enum Command {
     #[serde(skip)]
     DescribeStreams,
     /// Continues above the generation or epoch that the group has reached in Kafka. Only the
-    /// leader's own gateway sends it. It has no effect below feature level 8.
+    /// leader's own gateway sends it.
     #[serde(skip)]
     InheritEpoch { epoch: Epoch },
 }

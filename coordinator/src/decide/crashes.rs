@@ -71,11 +71,8 @@ fn precedes_suspension(draft: &Draft, g: &Group, id: &MemberId, m: &Member) -> b
 /// Call this after removing the member and before computing the next target, which would otherwise
 /// pass the suspect to another member.
 pub fn record_crash(draft: &mut Draft, crash: Option<Crash>) {
-    let (Some(Crash { joined_at, numbers }), Some(checkup), Some(g)) =
-        (crash, draft.checkup(), draft.group())
-    else {
-        return;
-    };
+    let (Some(Crash { joined_at, numbers }), Some(g)) = (crash, draft.group()) else { return };
+    let checkup = draft.checkup();
     let (mut crashes, at_ms) =
         (Arc::unwrap_or_clone(checkup.health.crashes), draft.context.wall_us / 1_000);
     crashes.add(joined_at, &numbers, checkup.now);

@@ -5,7 +5,7 @@ use crate::{
     command::*,
     draft::Draft,
     records::Record,
-    types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::*},
+    types::{history_kind::HistoryKind, ids::*, state::*},
 };
 
 /// With a long heartbeat interval, a process must have missed this many heartbeats.
@@ -18,9 +18,6 @@ pub fn declare(
     member: &MemberId,
     incarnation: Incarnation,
 ) -> Result<Response, GroupError> {
-    if draft.context.metadata.feature_level < FeatureLevel::V0_6 {
-        return Err(GroupError::UpgradeIncomplete);
-    }
     let g = require_group(draft, group)?;
     let current = g.members.get(member).filter(|m| m.incarnation == incarnation);
     let is_classic = g.as_classic().is_some_and(|c| c.members.contains_key(member));

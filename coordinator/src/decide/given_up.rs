@@ -4,12 +4,12 @@
 use crate::{
     draft::Draft,
     records::Record,
-    types::{encoding::FeatureLevel, ids::*, state::*, statements::*},
+    types::{ids::*, state::*, statements::*},
 };
 
-/// Whether this leader can record statements. Nodes of earlier feature levels cannot read them.
+/// Whether this leader can record statements. It needs current metadata for that.
 pub fn accepts_statements(draft: &Draft) -> bool {
-    draft.context.metadata.feature_level >= FeatureLevel::V0_2 && !draft.image_is_behind()
+    !draft.image_is_behind()
 }
 
 /// Records changed statements of the member's present process.

@@ -9,7 +9,8 @@ use crate::{
 };
 
 pub fn review(draft: &mut Draft) {
-    let (Some(g), Some(checkup)) = (draft.group(), draft.checkup()) else { return };
+    let Some(g) = draft.group() else { return };
+    let checkup = draft.checkup();
     let can_assign = g.pause.is_none() && g.epoch == g.target_epoch;
     match needless_wait(g, &checkup).or_else(|| changed_findings(g, &checkup)) {
         Some(cause) if can_assign => draft.bump_epoch(HistoryKind::Balancing, cause, None),
@@ -32,7 +33,7 @@ fn needless_wait(g: &Group, checkup: &Checkup) -> Option<String> {
         return Some(format!("{} is prepared, and can move", g.label(p)));
     }
     let mut planned = g.members.values().flat_map(|m| m.upcoming.moves.keys());
-    let is_idle = |p: &&Partition| g.working_member(p) != working_owner(g, Some(checkup), p);
+    let is_idle = |p: &&Partition| g.working_member(p) != working_owner(g, checkup, p);
     planned
         .find(is_idle)
         .map(|p| format!("nobody is working on {}, so it moves at once", g.label(p)))

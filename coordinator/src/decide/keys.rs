@@ -15,20 +15,11 @@ use crate::{
     draft::{Context, Draft, Effect},
     health::HealthChange,
     records::{KeysChanged, Record},
-    types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, keys::*, state::*},
+    types::{history_kind::HistoryKind, ids::*, keys::*, state::*},
 };
 use std::collections::BTreeSet;
 
-/// Refuses what needs feature level 5 while a node may run a version that cannot read it.
-pub fn require_level(draft: &Draft) -> Result<(), GroupError> {
-    match draft.context.metadata.feature_level >= FeatureLevel::V0_3 {
-        true => Ok(()),
-        false => Err(GroupError::UpgradeIncomplete),
-    }
-}
-
 pub fn change(draft: &mut Draft, group: &GroupId, c: &KeysChange) -> Result<Response, GroupError> {
-    require_level(draft)?;
     require_current_metadata(draft)?;
     let none = KeyTable::default();
     let table = draft.group().and_then(|g| g.keys.as_deref()).unwrap_or(&none);
@@ -83,9 +74,6 @@ fn suspensions<'a>(
     view: &mut KeysChangeView,
 ) -> Result<(Vec<&'a KeyName>, Vec<&'a KeyName>), GroupError> {
     for key in c.suspend.iter().chain(&c.resume) {
-        if draft.context.metadata.feature_level < FeatureLevel::V0_4 {
-            return Err(GroupError::UpgradeIncomplete);
-        }
         let exists = table.find(key).is_some_and(|(_, key)| !key.is_removed);
         let stays = exists && !c.replaces && !c.remove.contains(key);
         if !stays && !c.add.contains_key(key) {

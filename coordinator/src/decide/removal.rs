@@ -17,7 +17,6 @@ use crate::{
     reconcile::reports::release_untaken,
     records::Record,
     types::{
-        encoding::FeatureLevel,
         history::{session_expired, taken_over},
         history_kind::HistoryKind,
         ids::*,
@@ -188,8 +187,7 @@ pub fn remove_member(draft: &mut Draft, member: &MemberId, removal: Removal) -> 
     let (regex, consumer) =
         draft.member(member).map_or((None, false), |m| (m.regex.clone(), !m.is_classic()));
     let Removal { freed, held, fence } = removal;
-    let keeps_topic_ids =
-        !held.is_empty() && draft.context.metadata.feature_level >= FeatureLevel::V0_5;
+    let keeps_topic_ids = !held.is_empty();
     draft.add_record(Record::Removed {
         member: member.clone(),
         freed,

@@ -8,13 +8,13 @@ use crate::{
     command::{RemovedKeyView, Response},
     draft::{Context, Draft},
     records::Record,
-    types::{encoding::FeatureLevel, ids::KeyName, keys::*, state::Group},
+    types::{ids::KeyName, keys::*, state::Group},
 };
 
 /// The timestamp for keys that are removed now. Returns `None` if they cannot be kept, because the
-/// feature level is too low or the state budget is nearly exhausted.
+/// state budget is nearly exhausted.
 pub fn removal_time(c: &Context) -> Option<RemovalTime> {
-    let keeps = c.metadata.feature_level >= FeatureLevel::V0_4 && !c.room.budget.is_tight();
+    let keeps = !c.room.budget.is_tight();
     keeps.then_some(RemovalTime { wall_ms: c.wall_us / 1_000, time_ms: c.time_ms })
 }
 

@@ -14,10 +14,7 @@ use crate::{
     health::HealthChange,
     records::{Record, TargetChanged},
     timer::Timer,
-    types::{
-        config::Limits, encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::*,
-        topics::Metadata,
-    },
+    types::{config::Limits, history_kind::HistoryKind, ids::*, state::*, topics::Metadata},
 };
 use std::collections::BTreeMap;
 
@@ -258,9 +255,7 @@ pub fn apply_computed_target(draft: &mut Draft, epoch: Epoch, target: &NextTarge
         .collect();
     let kept = keep_unprepared(g, &target.planned, current_id, &mut assignment);
     // Otherwise each new key or member of a large group would write all partitions to the log.
-    let has_level = draft.context.metadata.feature_level >= FeatureLevel::V0_3;
-    let change = has_level.then(|| TargetChanged::between(&g.target, &assignment, epoch, inputs));
-    let record = match change.flatten() {
+    let record = match TargetChanged::between(&g.target, &assignment, epoch, inputs) {
         Some(change) => Record::TargetChanged(Box::new(change)),
         None => Record::Target { epoch, assignment, inputs: inputs.clone() },
     };

@@ -5,7 +5,7 @@ use crate::{
     command::Heartbeat,
     draft::Draft,
     records::Record,
-    types::{encoding::FeatureLevel, state::Group, tombstones::*},
+    types::{state::Group, tombstones::*},
 };
 
 /// Whether the sender of a join uses `predecessor_dead`, or may have done so unnoticed: an unknown
@@ -20,7 +20,6 @@ pub fn may_have_claimed(g: &Group, h: &Heartbeat) -> bool {
 
 /// Adds the sender of an accepted join to the claimants.
 pub fn record_claim(draft: &mut Draft, h: &Heartbeat) {
-    // Not by the feature level: a leader with old metadata must leave no gap in the list.
     if draft.group().is_some_and(|g| g.claimants.is_some()) {
         let fingerprints = vec![fingerprint(&h.member, h.incarnation)];
         draft.add_record(Record::Claimants { fingerprints });
@@ -29,8 +28,7 @@ pub fn record_claim(draft: &mut Draft, h: &Heartbeat) {
 
 /// Begins the list of claimants. Every process that has joined before may be one.
 pub fn begin_claimants(draft: &mut Draft) {
-    let has_level = draft.context.metadata.feature_level >= FeatureLevel::V0_5;
-    let Some(g) = draft.group().filter(|g| has_level && g.claimants.is_none()) else { return };
+    let Some(g) = draft.group().filter(|g| g.claimants.is_none()) else { return };
     let former = g.fenced.iter().chain(&g.departed).map(|(id, i)| fingerprint(id, *i));
     let members = g.members.iter().filter(|(_, m)| !m.is_kafka());
     let fingerprints =

@@ -150,20 +150,20 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
     };
     let checkup = draft.checkup();
     // While starts fail, a new target chooses the one working partition that may move.
-    let (is_limited, mut needs_review) =
-        (checkup.as_ref().is_some_and(|c| c.probes(g).is_some()), false);
+    let is_limited = checkup.probes(g).is_some();
+    let mut needs_review = false;
     let mut toggled: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
     let (mut moving, mut is_final) = (Vec::new(), true);
     for (id, m) in members {
         let ended = m.upcoming.moves.iter().filter(|(p, x)| x.has_ended() && !g.targets(id, p));
-        for (p, x) in ended.filter(|(p, _)| !is_postponed(g, checkup.as_ref(), m, p)) {
-            if is_limited && can_wait(g, checkup.as_ref(), p) {
+        for (p, x) in ended.filter(|(p, _)| !is_postponed(g, &checkup, m, p)) {
+            if is_limited && can_wait(g, &checkup, p) {
                 needs_review = true;
                 continue;
             }
             let owner = g.owners.get(p).filter(|o| o.state == OwnerState::Assigned);
             let holder = owner.map(|o| &o.member).filter(|h| g.targets(h, p));
-            let may_be_last_choice = x.state == Readiness::Failed && checkup.is_some();
+            let may_be_last_choice = x.state == Readiness::Failed;
             is_final &= holder.is_some() && !may_be_last_choice;
             for member in holder.into_iter().chain([id]) {
                 toggled.entry(member.clone()).or_default().push(p.clone());
@@ -196,7 +196,7 @@ pub fn expire_preparations(draft: &mut Draft, id: &MemberId, asked_at: Assignmen
     };
     let (checkup, timeout_ms) = (draft.checkup(), g.config.prepare_timeout.0);
     let late = m.upcoming.moves.iter().filter(is_late).map(|(p, _)| p.clone());
-    let (waiting, late): (Vec<_>, Vec<_>) = late.partition(|p| can_wait(g, checkup.as_ref(), p));
+    let (waiting, late): (Vec<_>, Vec<_>) = late.partition(|p| can_wait(g, &checkup, p));
     let reason = format!("not prepared within {timeout_ms} ms");
     // These calls keep running. Retries of one that hangs would fill all slots of the member.
     if !waiting.is_empty() {
@@ -222,7 +222,7 @@ pub fn record_failed(draft: &mut Draft, id: &MemberId, failed: Vec<Partition>, r
     let (moves, standbys): (Vec<_>, Vec<_>) =
         failed.into_iter().partition(|p| m.upcoming.moves.contains_key(p));
     let (mut postponed, cold): (Vec<_>, Vec<_>) =
-        moves.into_iter().partition(|p| is_postponed(&g, checkup.as_ref(), m, p));
+        moves.into_iter().partition(|p| is_postponed(&g, &checkup, m, p));
     // The reason is often the text of an exception.
     let reason = reason.replace(char::is_control, " ");
     // Retries would displace the rest of the history.
@@ -261,7 +261,7 @@ pub fn retry_preparations(draft: &mut Draft, id: &MemberId) {
     let (Some(g), Some(m), checkup) = (draft.group(), draft.member(id), draft.checkup()) else {
         return;
     };
-    let postponed = m.upcoming.moves.keys().filter(|p| is_postponed(g, checkup.as_ref(), m, p));
+    let postponed = m.upcoming.moves.keys().filter(|p| is_postponed(g, &checkup, m, p));
     let moves: Vec<Partition> = postponed.cloned().collect();
     if moves.is_empty() {
         return;

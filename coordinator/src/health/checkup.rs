@@ -22,8 +22,8 @@ pub enum Doubt {
     Probation,
 }
 
-/// A group's health at one moment. Available from feature level 6.
-#[derive(Clone, Debug)]
+/// A group's health at one moment.
+#[derive(Clone, Debug, Default)]
 pub struct Checkup {
     pub health: Health,
     pub now: Millis,

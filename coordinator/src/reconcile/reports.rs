@@ -8,7 +8,7 @@ use crate::{
     draft::{Draft, Effect},
     records::{Reconciled, Record},
     timer::Timer,
-    types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::*},
+    types::{history_kind::HistoryKind, ids::*, state::*},
 };
 
 /// Marks the member's grants from this revision on as unseen.
@@ -16,8 +16,7 @@ pub fn await_report(draft: &mut Draft, id: &MemberId, since: AssignmentRevision)
     let has_new_grants = |m: &Member| {
         m.assignment_revision >= since && m.assigned.values().any(|x| x.granted_at >= since)
     };
-    let has_level = draft.context.metadata.feature_level >= FeatureLevel::V0_4;
-    if has_level && draft.member(id).is_some_and(has_new_grants) {
+    if draft.member(id).is_some_and(has_new_grants) {
         draft.add_record(Record::Unseen { member: id.clone(), since });
     }
 }

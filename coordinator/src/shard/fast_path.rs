@@ -14,7 +14,7 @@ use crate::{
     command::{classic::ClassicCommand, *},
     decide::{self, classic::Transition},
     draft::{Context, Draft, Effect},
-    types::{encoding::FeatureLevel, ids::*, state::*},
+    types::{ids::*, state::*},
 };
 
 impl Shard {
@@ -65,9 +65,7 @@ impl Shard {
         }
         self.stats.heartbeats += 1;
         note_heartbeat(l, &self.state, request, now);
-        if self.metadata.feature_level >= FeatureLevel::V0_4 {
-            health::note_report(l, &self.state, request, now);
-        }
+        health::note_report(l, &self.state, request, now);
         load::note_report(l, &self.state, request);
         renew_session(l, group, now.mono_ms, Some(g), Some(&response));
         Some(response)

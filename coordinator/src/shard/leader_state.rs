@@ -18,7 +18,7 @@ use crate::{
     draft::Context,
     health::Checkup,
     timer::{NoTimers, Timer},
-    types::{config::Limits, encoding::FeatureLevel, ids::*, state::*, topics::Metadata},
+    types::{config::Limits, ids::*, state::*, topics::Metadata},
 };
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -322,12 +322,12 @@ impl LeaderView<'_> {
         l.job_requests.insert(l.runs, ticket);
         self.out.push_back(Action::RunJob(Job { group: group.clone(), run: l.runs, task }));
     }
-    pub(super) fn checkup(&self, id: &GroupId, now: Now) -> Option<Checkup> {
-        (self.metadata.feature_level >= FeatureLevel::V0_4).then(|| Checkup {
+    pub(super) fn checkup(&self, id: &GroupId, now: Now) -> Checkup {
+        Checkup {
             health: self.leader.group(id).health.as_deref().cloned().unwrap_or_default(),
             now: now.mono_ms,
             time_ms: self.leader.shard_time(now),
-        })
+        }
     }
     /// The description of a large group, as a job.
     pub(super) fn description(&self, id: &GroupId, g: &Arc<Group>, now: Now) -> Task {

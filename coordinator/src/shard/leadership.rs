@@ -24,7 +24,7 @@ use crate::{
         offload::{Job, JobKind, JobOutput, JobResult},
     },
     timer::Timer,
-    types::{encoding::FeatureLevel, ids::*, state::*, topics::Metadata},
+    types::{ids::*, state::*, topics::Metadata},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -176,9 +176,7 @@ impl Shard {
         if request.change_ticket.is_some_and(|used| !tickets.redeem(used, group, now.mono_ms)) {
             return reply(&mut self.out, Some(ticket), Err(GroupError::TicketExpired));
         }
-        if self.metadata.feature_level >= FeatureLevel::V0_4 {
-            health::note_report(l, &self.state, &request, now);
-        }
+        health::note_report(l, &self.state, &request, now);
         load::note_report(l, &self.state, &request);
         let wait_ms = wait_ms.max(request.command.wait_ms());
         end_earlier_long_poll(l, &mut self.out, &request.group, &request.command, now);

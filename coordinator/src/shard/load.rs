@@ -11,7 +11,7 @@ use crate::{
     decide::{ClosedSlot, offload::Task},
     load::{OffsetReading, SLOT_MS, Slot},
     timer::Timer,
-    types::{encoding::FeatureLevel, ids::*, state::*},
+    types::{ids::*, state::*},
 };
 use std::sync::Arc;
 
@@ -45,13 +45,10 @@ pub(super) fn close_slot(view: &mut LeaderView, id: &GroupId, now: Now) {
     let memory = view.leader.group_mut(id).load.get_or_insert_default();
     memory.measured.forget_old_moves(now.mono_ms);
     let open = std::mem::take(&mut memory.open_slot);
-    // Until then the assignor is `weighted` under another name.
-    if view.metadata.feature_level >= FeatureLevel::V0_3 {
-        let measurements = view.measurements(id, now);
-        let task =
-            Task::CloseSlot { group: g.clone(), image: view.metadata.clone(), open, measurements };
-        view.start_job(id, task, now.mono_ms);
-    }
+    let measurements = view.measurements(id, now);
+    let task =
+        Task::CloseSlot { group: g.clone(), image: view.metadata.clone(), open, measurements };
+    view.start_job(id, task, now.mono_ms);
 }
 
 /// Keeps the new history. Returns whether the slot has a target to decide.

@@ -5,7 +5,7 @@ use crate::{
     budget::{Budget, Room},
     footprint,
     records::*,
-    types::{encoding::FeatureLevel, ids::*, state::*},
+    types::{ids::*, state::*},
 };
 use std::collections::BTreeMap;
 
@@ -31,13 +31,11 @@ impl Shard {
         }
     }
 
-    /// Lets the next entry drop each group's history records below a number, if this node leads and
-    /// the cluster has feature level 7. The numbers must come from the applied state. They cannot
-    /// reach a later group of the same name, because deleting and creating it takes two entries.
+    /// Lets the next entry drop each group's history records below a number, if this node leads. The
+    /// numbers must come from the applied state. They cannot reach a later group of the same name,
+    /// because deleting and creating it takes two entries.
     pub fn trim_history(&mut self, trimmed: BTreeMap<GroupId, u64>) {
-        if let Some(l) = &mut self.leader_state
-            && self.metadata.feature_level >= FeatureLevel::V0_5
-        {
+        if let Some(l) = &mut self.leader_state {
             l.persist_time |= !trimmed.is_empty();
             l.trimmed = trimmed;
         }

@@ -14,8 +14,8 @@ use crate::{
     records::{ClassicRecord, *},
     timer::Timer,
     types::{
-        config::Limits, encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::*,
-        tombstones::Tombstones, topics::Metadata,
+        config::Limits, history_kind::HistoryKind, ids::*, state::*, tombstones::Tombstones,
+        topics::Metadata,
     },
 };
 use std::collections::BTreeSet;
@@ -197,7 +197,7 @@ pub(super) fn sweep_retention(
         if decide::needs_sweep(id, g, image, budget, time_ms) {
             l.queue_timer(id, Timer::Sweep, now);
         }
-        if image.feature_level >= FeatureLevel::V0_5 && budget.free < budget.limit / 2 {
+        if budget.free < budget.limit / 2 {
             // Departures cannot be refused, so they would exceed a full budget for the whole time.
             let keep_ms = if budget.free == 0 { 0 } else { limits.tombstone_ms };
             sweep_tombstones(l, id, g, keep_ms, now);

@@ -36,7 +36,7 @@ pub struct HistoryRecord {
     /// Moves that a member prepares, or has failed to prepare. They have not happened yet.
     #[serde(default, with = "move_list::since_v0_3", skip_serializing_if = "Vec::is_empty")]
     pub planned: Vec<Moved>,
-    /// A read has emptied the lists, see [`READ_MAX`]. Never stored, and older nodes ignore it.
+    /// A read has emptied the lists, see [`READ_MAX`]. Never stored.
     #[serde(default, with = "since_level_2", skip_serializing_if = "std::ops::Not::not")]
     pub is_shortened: bool,
 }

@@ -1,4 +1,4 @@
-//! The named keys of a group, from feature level 5 on.
+//! The named keys of a group.
 //!
 //! A key is a partition with a name: key number *n* is partition *n* of the topic `@keys`, which no
 //! other topic can be called. So keys have owners, tokens, holds and offsets like all partitions. A

@@ -1,4 +1,4 @@
-//! What HTTP members state about their partitions, from feature level 4 on.
+//! What HTTP members state about their partitions.
 
 use super::{
     encoding::since_v0_3,

@@ -141,7 +141,7 @@ pub enum MetaCommand {
         level: FeatureLevel,
     },
     /// Creates a topic of the upstream Kafka cluster with its id there, or adds partitions.
-    /// Proposed from feature level 2 on. Idempotent.
+    /// Idempotent.
     FollowTopic {
         name: TopicName,
         partitions: i32,
@@ -414,10 +414,9 @@ impl Metadata {
     /// The session timeout of members of Kafka's consumer protocol. Where nobody has set one, it is
     /// that of Kafka: longer than for HTTP members, whose partitions are held until it ends.
     pub fn kafka_session_ms(&self, group: &GroupId) -> u64 {
-        let is_default = !self.sets(group, Setting::SessionTimeout);
-        match is_default && self.feature_level >= FeatureLevel::V0_2 {
-            true => KAFKA_SESSION_MS,
-            false => self.config_of(group).session_timeout_ms,
+        match self.sets(group, Setting::SessionTimeout) {
+            true => self.config_of(group).session_timeout_ms,
+            false => KAFKA_SESSION_MS,
         }
     }
 

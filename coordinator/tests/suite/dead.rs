@@ -1,7 +1,7 @@
 //! An administrator states that a process has exited (rule 49).
 
 use crate::common::*;
-use baton_coordinator::types::{config::Limits, encoding::FeatureLevel};
+use baton_coordinator::types::config::Limits;
 
 /// How a process can keep partitions from others.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -176,12 +176,9 @@ fn a_long_heartbeat_interval_requires_a_longer_silence() {
 }
 
 #[test]
-fn unknown_processes_and_unfinished_upgrades_are_refused() {
+fn unknown_processes_are_refused() {
     let (mut w, mut a, _) = start(Case::Member);
     w.advance(15_000);
     a.incarnation.0 += 1_000;
     assert!(matches!(declare(&mut w, &a), Err(GroupError::UnknownMember { .. })));
-
-    let mut old = ShardHarness::new(&[("t", 1)]).at_level(FeatureLevel::V0_5);
-    assert_eq!(declare(&mut old, &a), Err(GroupError::UpgradeIncomplete));
 }

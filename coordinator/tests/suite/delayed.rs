@@ -1,17 +1,16 @@
 //! A request that has waited on the leader never undoes a later renewal (`safety.md` 10).
 
 use crate::{common::*, streams};
-use baton_coordinator::types::encoding::FeatureLevel;
 
 /// Joins one member, and returns a request that renews its session.
 type Join = fn(&mut ShardHarness) -> Command;
 
-const PROTOCOLS: [(&str, FeatureLevel, Join); 5] = [
-    ("HTTP", FeatureLevel::OLDEST, join_http),
-    ("consumer", FeatureLevel::OLDEST, join_consumer),
-    ("classic heartbeat", FeatureLevel::OLDEST, |w| join_classic(w).heartbeat()),
-    ("classic commit", FeatureLevel::OLDEST, |w| commit_of(join_classic(w))),
-    ("Streams", FeatureLevel::V0_2, join_streams),
+const PROTOCOLS: [(&str, Join); 5] = [
+    ("HTTP", join_http),
+    ("consumer", join_consumer),
+    ("classic heartbeat", |w| join_classic(w).heartbeat()),
+    ("classic commit", |w| commit_of(join_classic(w))),
+    ("Streams", join_streams),
 ];
 
 fn join_http(w: &mut ShardHarness) -> Command {
@@ -73,25 +72,21 @@ fn renew(w: &mut ShardHarness, command: &Command, may_be_fast: bool) {
 
 #[test]
 fn thread_that_stalled_before_the_lock_does_not_shorten_a_session() {
-    for (protocol, since, join) in PROTOCOLS {
-        for level in since.0..=FeatureLevel::NEWEST.0 {
-            for paths @ [later, delayed] in
-                [[false, false], [false, true], [true, false], [true, true]]
-            {
-                let limits = Limits { external_offsets: true, ..Limits::default() };
-                let mut w =
-                    ShardHarness::with_limits(&[("t", 2)], limits).at_level(FeatureLevel(level));
-                let command = join(&mut w);
-                let stalled_at = w.now;
-                w.advance(5_000);
-                renew(&mut w, &command, later);
-                let deadline = session_deadline(&w);
-                w.now = stalled_at;
-                renew(&mut w, &command, delayed);
-                assert_eq!(session_deadline(&w), deadline, "{protocol}, level {level}, {paths:?}");
-                w.shard.lead(1, 1, stalled_at);
-                assert_eq!(session_deadline(&w), deadline, "{protocol}: restarted timers");
-            }
+    for (protocol, join) in PROTOCOLS {
+        for paths @ [later, delayed] in [[false, false], [false, true], [true, false], [true, true]]
+        {
+            let limits = Limits { external_offsets: true, ..Limits::default() };
+            let mut w = ShardHarness::with_limits(&[("t", 2)], limits);
+            let command = join(&mut w);
+            let stalled_at = w.now;
+            w.advance(5_000);
+            renew(&mut w, &command, later);
+            let deadline = session_deadline(&w);
+            w.now = stalled_at;
+            renew(&mut w, &command, delayed);
+            assert_eq!(session_deadline(&w), deadline, "{protocol}, {paths:?}");
+            w.shard.lead(1, 1, stalled_at);
+            assert_eq!(session_deadline(&w), deadline, "{protocol}: restarted timers");
         }
     }
 }

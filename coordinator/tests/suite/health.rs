@@ -89,14 +89,13 @@ fn suspended_key_can_be_rewound_only_once_its_owner_has_released_it() {
 }
 
 #[test]
-fn suspending_works_during_a_pause_and_needs_level_6() {
-    for (mut w, left) in [(harness(), 1), (harness().at_level(FeatureLevel::V0_3), 2)] {
-        let mut a = owner_of_keys(&mut w, "a");
-        w.request(Command::Pause { for_ms: 60_000 }).unwrap();
-        assert_eq!(change_keys(&mut w, suspend("acme")).is_ok(), left == 1);
-        w.renew(&mut a);
-        assert_eq!(a.owned.len(), left);
-    }
+fn suspending_works_during_a_pause() {
+    let mut w = harness();
+    let mut a = owner_of_keys(&mut w, "a");
+    w.request(Command::Pause { for_ms: 60_000 }).unwrap();
+    change_keys(&mut w, suspend("acme")).unwrap();
+    w.renew(&mut a);
+    assert_eq!(a.owned.len(), 1);
 }
 
 #[test]

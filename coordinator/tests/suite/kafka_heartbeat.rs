@@ -37,16 +37,6 @@ fn kafka_members_revoke_before_assign() {
 }
 
 #[test]
-fn below_feature_level_4_the_default_session_is_that_of_http_members() {
-    let mut w = ShardHarness::new(&[("t", 1)]).at_level(FeatureLevel::DATA_ON_MEMBERS);
-    w.join_kafka(&mut KafkaMember::new("a", &["t"]));
-    w.advance(14_999);
-    assert_eq!(w.group().members.len(), 1);
-    w.advance(1);
-    assert!(w.group().members.is_empty());
-}
-
-#[test]
 fn a_member_gets_its_assignment_again_after_a_lost_response() {
     let mut w = ShardHarness::new(&[("t", 4)]);
     let (mut a, mut b) = (KafkaMember::new("a", &["t"]), KafkaMember::new("b", &["t"]));

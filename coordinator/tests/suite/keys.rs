@@ -202,14 +202,6 @@ fn keys_and_kafka_members_exclude_each_other() {
 }
 
 #[test]
-fn keys_wait_for_feature_level_5() {
-    let mut h = ShardHarness::new(&[]).at_level(FeatureLevel::V0_2);
-    let a = HttpMember::new("a", &[KEYS_TOPIC]);
-    assert_eq!(send(&mut h, change(&["acme"], &[])), Err(GroupError::UpgradeIncomplete));
-    assert_eq!(h.heartbeat(a.join_request()), Err(GroupError::UpgradeIncomplete));
-}
-
-#[test]
 fn a_singleton_job_has_one_key_and_never_shares_a_group_with_others() {
     let join = |m: &HttpMember| Heartbeat { singleton: true, ..m.join_request() };
     let [mut a, mut b] = ["a", "b"].map(|id| HttpMember::new(id, &[KEYS_TOPIC]));

@@ -287,14 +287,6 @@ fn what_keeps_a_group_from_being_balanced_is_named() {
     assert!(!team.w.renew(&mut silent).accepts_load);
 }
 
-#[test]
-fn before_the_upgrade_is_finished_nothing_is_measured() {
-    let mut w = ShardHarness::new(&[("t", 2)]).at_level(FeatureLevel::V0_2);
-    let m = HttpMember::new("a", &["t"]);
-    let v = w.heartbeat(Heartbeat { assignor: Some("load".into()), ..m.join_request() }).unwrap();
-    assert_eq!((v.accepts_load, v.assignment.unwrap().len()), (false, 2));
-}
-
 /// Four consumers at 70 % of their speed. The first has `speed` times that of the others, and the
 /// partition `stuck` is never read. Returns the worst lag of the others in seconds, and the moves.
 fn consume(speed: f64, stuck: Option<i32>) -> (f64, usize) {

@@ -1,13 +1,9 @@
 //! What a group keeps after many deployments: tombstones and history.
 
 use crate::common::*;
-use baton_coordinator::{footprint, types::encoding::FeatureLevel};
+use baton_coordinator::{footprint, records::Record};
 
 const MINUTE: u64 = 60_000;
-
-fn start(level: FeatureLevel) -> ShardHarness {
-    ShardHarness::new(&[("t", 4)]).at_level(level)
-}
 
 /// Each worker joins, gets all partitions and leaves.
 fn deploy(w: &mut ShardHarness, workers: std::ops::Range<u32>) {
@@ -41,20 +37,21 @@ fn tombstones_expire_after_an_hour_if_the_budget_needs_room() {
 
 #[test]
 fn restarts_do_not_use_up_the_reserve() {
-    for level in [FeatureLevel::V0_4, FeatureLevel::NEWEST] {
-        let mut w = start(level);
-        w.budget = 16 << 10;
-        deploy(&mut w, 0..300);
-    }
+    let mut w = ShardHarness::new(&[("t", 4)]);
+    w.budget = 16 << 10;
+    deploy(&mut w, 0..300);
 }
 
 #[test]
 fn forgotten_join_evicts_nobody() {
-    for level in [FeatureLevel::V0_4, FeatureLevel::NEWEST] {
+    for is_from_0_4 in [true, false] {
         for (leaves, successor) in
             [(true, "a"), (false, "a"), (true, "b"), (false, "b"), (true, "c")]
         {
-            let (mut w, mut a) = (start(level), HttpMember::new("a", &["t"]));
+            let (mut w, mut a) = (ShardHarness::new(&[("t", 4)]), HttpMember::new("a", &["t"]));
+            if is_from_0_4 {
+                w.omits = |record| matches!(record, Record::Claimants { .. });
+            }
             let join = |m: &HttpMember| Heartbeat {
                 predecessor_dead: true,
                 instance_id: Some("i".into()),
@@ -72,10 +69,11 @@ fn forgotten_join_evicts_nobody() {
                 w.request(a.leave_request()).unwrap();
             }
             let tombstones = |w: &ShardHarness| w.group().fenced.len() + w.group().departed.len();
-            w.budget = 1_000;
             w.advance(120 * MINUTE);
-            assert_eq!(tombstones(&w), usize::from(level < FeatureLevel::V0_5));
-            w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel::NEWEST });
+            assert_eq!(tombstones(&w), 1);
+            assert!(!is_from_0_4 || w.group().claimants.is_none());
+            w.omits = |_| false;
+            w.budget = 1_000;
             w.advance(120 * MINUTE);
             assert_eq!(tombstones(&w), 0);
 
@@ -92,22 +90,20 @@ fn forgotten_join_evicts_nobody() {
 }
 
 #[test]
-fn trimming_changes_nothing_but_the_history_and_needs_level_7() {
-    for (level, first) in [(FeatureLevel::V0_4, 0), (FeatureLevel::NEWEST, 5)] {
-        for quarantined in [None, Some("a bug".to_string())] {
-            let mut w = start(level);
-            deploy(&mut w, 0..5);
-            let mut expected = Group { quarantined, ..w.group().clone() };
-            let groups = [("g".into(), expected.clone().into())].into();
-            w.shard.replace_state(ShardState { groups, ..w.shard.state().head() });
-            w.shard.lead(1, 2, w.now);
-            w.advance(MINUTE);
-            w.shard.trim_history([("g".into(), 5), ("deleted".into(), 5)].into());
-            w.run();
-            expected.history.first = first;
-            assert_eq!(*w.group(), expected);
-            assert_eq!(w.history.keys().next().unwrap().1, first);
-            assert_eq!(w.shard.take_changes().1.is_empty(), first == 0, "a checkpoint stores it");
-        }
+fn trimming_changes_nothing_but_the_history() {
+    for quarantined in [None, Some("a bug".to_string())] {
+        let mut w = ShardHarness::new(&[("t", 4)]);
+        deploy(&mut w, 0..5);
+        let mut expected = Group { quarantined, ..w.group().clone() };
+        let groups = [("g".into(), expected.clone().into())].into();
+        w.shard.replace_state(ShardState { groups, ..w.shard.state().head() });
+        w.shard.lead(1, 2, w.now);
+        w.advance(MINUTE);
+        w.shard.trim_history([("g".into(), 5), ("deleted".into(), 5)].into());
+        w.run();
+        expected.history.first = 5;
+        assert_eq!(*w.group(), expected);
+        assert_eq!(w.history.keys().next().unwrap().1, 5);
+        assert!(!w.shard.take_changes().1.is_empty(), "a checkpoint stores it");
     }
 }

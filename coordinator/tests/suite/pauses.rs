@@ -169,15 +169,6 @@ fn kafka_members_take_free_places_too() {
 }
 
 #[test]
-fn a_pause_waits_for_feature_level_2() {
-    let mut w = ShardHarness::new(&[("t", 6)]).at_level(FeatureLevel::OLDEST);
-    w.join(&mut HttpMember::new("a", &["t"]));
-    assert_eq!(pause(&mut w, MINUTE), Err(GroupError::UpgradeIncomplete));
-    w.change_metadata(MetaCommand::RaiseFeatureLevel { level: FeatureLevel(2) });
-    assert_eq!(pause(&mut w, MINUTE), Ok(MINUTE));
-}
-
-#[test]
 fn requests_that_a_pause_excludes_are_refused() {
     let (mut w, a, b) = two_stable_members(6);
     for for_ms in [0, 86_400_001] {

@@ -81,9 +81,9 @@ struct Case {
 
 impl Case {
     /// Process `a` has got two partitions, and then two more.
-    fn new(level: FeatureLevel, is_static: bool) -> Case {
+    fn new(is_static: bool) -> Case {
         let limits = Limits { dead_silence_ms: 0, ..Limits::default() };
-        let mut w = ShardHarness::with_limits(&[("t", 2)], limits).at_level(level);
+        let mut w = ShardHarness::with_limits(&[("t", 2)], limits);
         let mut a = HttpMember::new("a", &["t"]);
         let instance_id = is_static.then(|| InstanceId::from("i"));
         let join = Heartbeat {
@@ -124,10 +124,7 @@ impl Case {
             Loss::RemovedAndDeclaredDead => {
                 w.request(remove).unwrap();
                 w.advance(SESSION_MS - 1);
-                let declared = w.request(Command::DeclareDead { member, incarnation });
-                if declared == Err(GroupError::UpgradeIncomplete) {
-                    return None;
-                }
+                let _ = w.request(Command::DeclareDead { member, incarnation });
             }
             Loss::SessionExpired => w.advance(SESSION_MS),
             Loss::QuickTakeover => self.abort_poll()?,
@@ -149,7 +146,7 @@ impl Case {
 
     /// Returns None if the group has no quick takeover for this member.
     fn abort_poll(&mut self) -> Option<()> {
-        if self.instance_id.is_some() || self.w.metadata.feature_level < FeatureLevel::V0_3 {
+        if self.instance_id.is_some() {
             return None;
         }
         self.w.set_config(Setting::TakeoverTimeout, Some(TAKEOVER_MS));
@@ -258,14 +255,14 @@ fn leave_temporarily(w: &mut ShardHarness, member: &HttpMember) -> Result<(), Gr
 }
 
 /// Every situation in which process `a` can join again, with its name.
-fn situations(level: FeatureLevel) -> Vec<(String, Place, Case)> {
+fn situations() -> Vec<(String, Place, Case)> {
     let mut all = Vec::new();
     for is_static in [false, true] {
-        let start = Case::new(level, is_static);
+        let start = Case::new(is_static);
         for loss in LOSSES {
             let Some(lost) = start.clone().lose(loss) else { continue };
             for place in PLACES {
-                let name = format!("{level:?}, static: {is_static}, {loss:?}, {place:?}");
+                let name = format!("static: {is_static}, {loss:?}, {place:?}");
                 all.extend(lost.clone().occupy(place).map(|case| (name, place, case)));
             }
         }
@@ -275,27 +272,25 @@ fn situations(level: FeatureLevel) -> Vec<(String, Place, Case)> {
 
 #[test]
 fn a_join_releases_all_holds_of_its_process_or_is_refused() {
-    for level in (FeatureLevel::OLDEST.0..=FeatureLevel::NEWEST.0).map(FeatureLevel) {
-        let mut released_at = BTreeSet::new();
-        for (name, place, case) in situations(level) {
-            for revision in REVISIONS {
-                for predecessor_dead in [false, true] {
-                    let name = format!("{name}, {revision:?}, dead: {predecessor_dead}");
-                    if case.clone().check_join(case.join(revision, predecessor_dead), &name) {
-                        released_at.insert(place);
-                    }
+    let mut released_at = BTreeSet::new();
+    for (name, place, case) in situations() {
+        for revision in REVISIONS {
+            for predecessor_dead in [false, true] {
+                let name = format!("{name}, {revision:?}, dead: {predecessor_dead}");
+                if case.clone().check_join(case.join(revision, predecessor_dead), &name) {
+                    released_at.insert(place);
                 }
             }
         }
-        // An ordinary join under the member id fences the removed process.
-        let expected = PLACES.into_iter().filter(|place| *place != Place::MemberIdInUse);
-        assert_eq!(released_at, expected.collect(), "{level:?}");
     }
+    // An ordinary join under the member id fences the removed process.
+    let expected = PLACES.into_iter().filter(|place| *place != Place::MemberIdInUse);
+    assert_eq!(released_at, expected.collect());
 }
 
 #[test]
 fn the_table_reaches_every_loss() {
-    let all = situations(FeatureLevel::NEWEST);
+    let all = situations();
     for loss in LOSSES {
         assert!(all.iter().any(|(name, ..)| name.contains(&format!(" {loss:?},"))), "{loss:?}");
     }
@@ -304,7 +299,7 @@ fn the_table_reaches_every_loss() {
 /// Leaders up to 0.7 admitted such a process without releasing its holds.
 #[test]
 fn a_log_in_which_a_member_has_holds_still_replays() {
-    let start = Case::new(FeatureLevel::NEWEST, true);
+    let start = Case::new(true);
     let mut case = start.lose(Loss::Removed).unwrap().occupy(Place::InstanceAway).unwrap();
     case.w.auto_commit = false;
     case.w.send(Command::Heartbeat(case.join(Revision::Newest, false)));

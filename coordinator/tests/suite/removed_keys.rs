@@ -100,13 +100,6 @@ fn the_oldest_removals_are_forgotten_beyond_the_limit() {
 }
 
 #[test]
-fn nothing_is_kept_while_a_rollback_is_possible() {
-    let (mut h, _) = start_in(ShardHarness::new(&[]).at_level(FeatureLevel::V0_3));
-    assert!(!send(&mut h, change(&[], &["acme"])).unwrap().keeps_removed);
-    assert!(h.group().removed_keys.is_empty());
-}
-
-#[test]
 fn deleting_a_group_with_its_keys_waits_for_leases() {
     let (mut h, a) = start();
     let delete = Command::Keys(KeysCommand::DeleteGroup);

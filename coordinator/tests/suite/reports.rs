@@ -52,12 +52,12 @@ fn a_grant_is_repeated_until_it_is_reported_also_under_a_new_leader() {
 
 #[test]
 fn grants_from_before_the_upgrade_count_as_seen() {
-    for level in [FeatureLevel::V0_3, FeatureLevel::NEWEST] {
-        let (mut w, a, _) = slow_start_in(harness().at_level(FeatureLevel::V0_3));
-        w.change_metadata(MetaCommand::RaiseFeatureLevel { level });
-        assert_eq!(after(&mut w, a.heartbeat()), (2, 2));
-        assert!(!w.records(0).any(|r| matches!(r, Record::Unseen { .. } | Record::Seen { .. })));
-    }
+    let mut old = harness();
+    old.omits = |record| matches!(record, Record::Unseen { .. });
+    let (mut w, a, _) = slow_start_in(old);
+    w.omits = |_| false;
+    assert_eq!(after(&mut w, a.heartbeat()), (2, 2));
+    assert!(!w.records(0).any(|r| matches!(r, Record::Unseen { .. } | Record::Seen { .. })));
 }
 
 #[test]

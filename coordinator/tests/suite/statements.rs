@@ -101,17 +101,6 @@ fn a_group_whose_members_all_leave_keeps_its_offsets_and_gives_nothing() {
 }
 
 #[test]
-fn below_feature_level_4_nothing_is_stated() {
-    let mut w = ShardHarness::new(&[("t", 4)]).at_level(FeatureLevel::DATA_ON_MEMBERS);
-    let mut a = HttpMember::new("a", &["t"]);
-    w.join(&mut a);
-    w.settle(&mut [&mut a]);
-    let log = w.log.len();
-    let v = w.heartbeat(leaves(&a)).expect("accepted");
-    assert_eq!((v.accepts_statements, w.log.len()), (false, log));
-}
-
-#[test]
 fn a_partition_that_a_member_gives_up_goes_to_another_one_for_ten_minutes() {
     let (mut w, [mut a, mut b]) = members(["a", "b"], 4);
     let p = a.owned.first().cloned().expect("it owns two");

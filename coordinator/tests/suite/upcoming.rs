@@ -166,12 +166,11 @@ fn job_moves_nothing_to_a_member_that_has_lost_its_preparation() {
     }
 }
 
-/// Groups in which a partition moves although its preparation has failed: one that opts out of
-/// postponing it (rule 47), and any group below feature level 6.
-fn groups_with_cold_moves() -> [ShardHarness; 2] {
+/// A group in which a partition moves although its preparation has failed (rule 47).
+fn group_with_cold_moves() -> ShardHarness {
     let mut opted_out = harness(4);
     opted_out.set_config(Setting::ColdMoves, Some(1));
-    [opted_out, harness(4).at_level(FeatureLevel::V0_3)]
+    opted_out
 }
 
 #[test]
@@ -185,13 +184,12 @@ fn failure_postpones_the_move_and_is_explained_in_one_line() {
 
 #[test]
 fn failure_moves_cold_and_is_explained_in_one_line() {
-    for w in groups_with_cold_moves() {
-        let (mut w, mut a, mut b) = planned(w);
-        b.send(&mut w, b.reports(Some("no\ndisk")));
-        renew(&mut w, &mut [&mut a, &mut b]);
-        assert_eq!(causes(&w, "cold"), ["b gets a cold move of t:2, t:3: prepare failed: no disk"]);
-        assert_eq!(b.count(), 2);
-    }
+    let w = group_with_cold_moves();
+    let (mut w, mut a, mut b) = planned(w);
+    b.send(&mut w, b.reports(Some("no\ndisk")));
+    renew(&mut w, &mut [&mut a, &mut b]);
+    assert_eq!(causes(&w, "cold"), ["b gets a cold move of t:2, t:3: prepare failed: no disk"]);
+    assert_eq!(b.count(), 2);
 }
 
 #[test]
@@ -207,17 +205,16 @@ fn timeout_postpones_the_move_until_the_preparation_succeeds() {
 
 #[test]
 fn timeout_moves_cold_also_under_a_new_leader() {
-    for mut w in groups_with_cold_moves() {
-        w.set_config(Setting::PrepareTimeout, Some(5_000));
-        let (mut w, mut a, mut b) = planned(w);
-        w.shard.lead(1, 9, w.now);
-        (0..6).for_each(|_| renew(&mut w, &mut [&mut a, &mut b]));
-        assert_eq!(b.count(), 0, "the time has begun again");
-        (0..2).for_each(|_| renew(&mut w, &mut [&mut a, &mut b]));
-        let cause = "b gets a cold move of t:2, t:3: not prepared within 5000 ms";
-        assert_eq!(causes(&w, "cold"), [cause]);
-        assert_eq!(b.count(), 2);
-    }
+    let mut w = group_with_cold_moves();
+    w.set_config(Setting::PrepareTimeout, Some(5_000));
+    let (mut w, mut a, mut b) = planned(w);
+    w.shard.lead(1, 9, w.now);
+    (0..6).for_each(|_| renew(&mut w, &mut [&mut a, &mut b]));
+    assert_eq!(b.count(), 0, "the time has begun again");
+    (0..2).for_each(|_| renew(&mut w, &mut [&mut a, &mut b]));
+    let cause = "b gets a cold move of t:2, t:3: not prepared within 5000 ms";
+    assert_eq!(causes(&w, "cold"), [cause]);
+    assert_eq!(b.count(), 2);
 }
 
 #[test]
@@ -385,14 +382,11 @@ fn preparation_does_not_pass_to_the_next_key_with_its_number() {
 
 #[test]
 fn new_fields_are_refused_where_they_cannot_work() {
-    let mut old = harness(1).at_level(FeatureLevel::V0_2);
     let m = HttpMember::new("a", &["t"]);
     let join = |prepares, max_partitions| Heartbeat {
         profile: Profile { prepares, max_partitions },
         ..m.join_request()
     };
-    assert_eq!(old.heartbeat(join(true, None)), Err(GroupError::UpgradeIncomplete));
-    assert_eq!(old.heartbeat(join(false, Some(1))), Err(GroupError::UpgradeIncomplete));
     let mut w = harness(1);
     let refused = [
         (join(false, Some(0)), "max_partitions"),

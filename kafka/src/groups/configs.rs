@@ -60,7 +60,7 @@ impl NodeGroups {
                 Some(keys) if !keys.is_empty() => keys.iter().any(|key| key == s.name()),
                 _ => true,
             };
-            let configs = self.settings().filter(is_asked).map(|s| {
+            let configs = Setting::all().filter(is_asked).map(|s| {
                 let is_changed = changed.is_some_and(|c| c.contains_key(&s));
                 DescribeConfigsResponseDescribeConfigsResourceResult {
                     name: s.name().into(),
@@ -119,7 +119,7 @@ impl NodeGroups {
         request: AlterConfigsRequest,
     ) -> AlterConfigsResponse {
         let changes = request.resources.iter().map(|r| {
-            let others = self.settings().map(|s| Ok((s, None)));
+            let others = Setting::all().map(|s| Ok((s, None)));
             let named = r.configs.iter().map(|c| self.new_value(&c.name, c.value.as_deref()));
             (r.resource_name.clone(), others.chain(named).collect())
         });
@@ -196,12 +196,6 @@ impl NodeGroups {
         ListConfigResourcesResponse { config_resources, ..Default::default() }
     }
 
-    /// The settings that every node of the cluster can read.
-    fn settings(&self) -> impl Iterator<Item = Setting> + use<> {
-        let level = self.node.metadata().feature_level;
-        Setting::all().filter(move |s| s.is_known_at(level))
-    }
-
     fn new_value(
         &self,
         name: &str,
@@ -213,8 +207,8 @@ impl NodeGroups {
 
     /// `value`: `None` resets the setting to its default.
     fn setting(&self, name: &str, value: Option<&str>) -> Result<(Setting, Option<u64>), Refused> {
-        let known = self.settings().find(|s| s.name() == name).ok_or_else(|| {
-            let names: Vec<&str> = self.settings().map(Setting::name).collect();
+        let known = Setting::all().find(|s| s.name() == name).ok_or_else(|| {
+            let names: Vec<&str> = Setting::all().map(Setting::name).collect();
             let names = names.join(", ");
             (
                 INVALID_CONFIG,

@@ -13,7 +13,6 @@ use crate::codec::messages::{
 use baton_coordinator::{
     command::{Command, ConsumerHeartbeat, ConsumerView, Response},
     types::{
-        encoding::FeatureLevel,
         ids::{MemberId, TopicName},
         names::check_topic_name,
         state::ClientInfo,
@@ -38,7 +37,7 @@ impl NodeGroups {
         if let Some(code) = caller.denied.topics.values().next() {
             return refuse(*code, "the client may not describe a subscribed topic".into());
         }
-        let heartbeat = command(caller, heartbeat, self.node.metadata().feature_level);
+        let heartbeat = command(caller, heartbeat);
         let heartbeat = Command::ConsumerGroupHeartbeat(Box::new(heartbeat));
         let result = match self.consumer_heartbeat(caller, &group, heartbeat).await {
             Ok(response) => response,
@@ -47,10 +46,6 @@ impl NodeGroups {
         match result {
             Ok(Response::ConsumerGroupHeartbeat(view)) => {
                 let mut response = response(view, &self.topic_names());
-                if let Some(assignment) = &response.assignment {
-                    let mut topics = assignment.topic_partitions.iter();
-                    caller.heartbeats.note_assignment(topics.any(|t| !t.partitions.is_empty()));
-                }
                 if !member_id.is_empty() {
                     response.member_id = Some(member_id);
                 }
@@ -62,17 +57,12 @@ impl NodeGroups {
     }
 }
 
-fn command(caller: &Caller, h: Heartbeat, level: FeatureLevel) -> ConsumerHeartbeat {
+fn command(caller: &Caller, h: Heartbeat) -> ConsumerHeartbeat {
     let member = caller.member(&h.member_id);
     let made_id = match h.member_id.is_empty() {
         true => MemberId::generate(&caller.client_id, caller.new_member_bits()),
         false => member.clone(),
     };
-    let reports_none = h.topic_partitions.as_ref().is_some_and(Vec::is_empty);
-    let is_premature = level < FeatureLevel::V0_4
-        && h.member_epoch > 0
-        && reports_none
-        && caller.heartbeats.may_start_partitions();
     ConsumerHeartbeat {
         version: caller.version,
         member,
@@ -88,7 +78,7 @@ fn command(caller: &Caller, h: Heartbeat, level: FeatureLevel) -> ConsumerHeartb
         }),
         subscribed_regex: h.subscribed_topic_regex,
         assignor: h.server_assignor,
-        owned: h.topic_partitions.filter(|_| !is_premature).map(|topics| {
+        owned: h.topic_partitions.map(|topics| {
             topics.into_iter().map(|t| (t.topic_id, t.partitions.into_iter().collect())).collect()
         }),
         client: ClientInfo {
@@ -98,7 +88,7 @@ fn command(caller: &Caller, h: Heartbeat, level: FeatureLevel) -> ConsumerHeartb
         },
         streams: None,
         // A full request still gets the assignment if its report is ignored.
-        is_after_loss: is_premature || h.member_epoch > 0 && caller.heartbeats.is_after_loss(),
+        is_after_loss: h.member_epoch > 0 && caller.heartbeats.is_after_loss(),
         ignores_leaves: caller.heartbeats.may_lose_last_commit(),
     }
 }

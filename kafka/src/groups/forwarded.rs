@@ -91,7 +91,7 @@ impl NodeGroups {
 
     /// The leader of the group, if requests have to be forwarded to it.
     fn other_leader(&self, group: &GroupId) -> Option<u64> {
-        let forwards = self.node.is_led_elsewhere(group) && self.node.has_gateway_calls();
+        let forwards = self.node.is_led_elsewhere(group);
         self.node.leader(group).filter(|_| forwards)
     }
 

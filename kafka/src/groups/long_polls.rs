@@ -96,8 +96,6 @@ pub struct Heartbeats {
     /// The connection commits in transactions. franz-go then sends a heartbeat before it ends each
     /// transaction, and waits for the response.
     has_transactions: AtomicBool,
-    /// The last assignment sent on this connection was not empty.
-    has_partitions: AtomicBool,
     pipelining: Mutex<Pipelining>,
     last: Mutex<Option<Last>>,
     commits: Mutex<Commits>,
@@ -199,17 +197,6 @@ impl Heartbeats {
     }
     pub fn note_outcome(&self, has_succeeded: bool) {
         self.has_succeeded.store(has_succeeded, Relaxed);
-    }
-    pub fn note_assignment(&self, has_partitions: bool) {
-        self.has_partitions.store(has_partitions, Relaxed);
-    }
-    /// Whether the client may be about to consume partitions although it reports none. From
-    /// feature level 6 on, the coordinator knows that itself (`safety.md` 46).
-    ///
-    /// librdkafka reports no partitions while it looks up the topics of its first assignment, and
-    /// applies that assignment afterwards. Its empty report only counts after an empty assignment.
-    pub fn may_start_partitions(&self) -> bool {
-        self.habit() == Habit::GivesUp && self.has_partitions.load(Relaxed)
     }
     /// Whether the last heartbeat was a long poll.
     pub fn was_held(&self) -> bool {

@@ -250,7 +250,7 @@ impl GroupService for NodeGroups {
     }
 
     fn forwards(&self) -> bool {
-        self.node.has_gateway_calls()
+        true
     }
 
     fn all_groups(&self) -> ListFuture<'_> {
@@ -258,12 +258,6 @@ impl GroupService for NodeGroups {
             let groups = self.without_hidden(self.node.list_groups().await.ok()?);
             Some(groups.into_iter().map(listed).collect())
         })
-    }
-
-    fn hides(&self, key: i16) -> bool {
-        let is_for_streams =
-            matches!(key, api::STREAMS_GROUP_HEARTBEAT | api::STREAMS_GROUP_DESCRIBE);
-        is_for_streams && !self.has_streams_groups()
     }
 
     fn missing_topics(&self, group: String) -> TopicsFuture<'_> {

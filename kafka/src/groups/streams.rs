@@ -20,7 +20,6 @@ use crate::{
 use baton_coordinator::{
     command::{Command, GroupError, Response, StreamsGroupView, StreamsStatus},
     types::{
-        encoding::FeatureLevel,
         ids::Partition,
         names::{check_id, check_topic_name},
         streams::subtopology_of,
@@ -66,11 +65,6 @@ fn by_subtopology(tasks: &BTreeSet<Partition>) -> BTreeMap<&str, Vec<i32>> {
 }
 
 impl NodeGroups {
-    /// Nodes of earlier feature levels cannot read what the groups store.
-    pub(super) fn has_streams_groups(&self) -> bool {
-        self.node.metadata().feature_level >= FeatureLevel::V0_2
-    }
-
     pub(super) async fn streams_group_heartbeat(
         &self,
         caller: &Caller,
@@ -102,11 +96,6 @@ impl NodeGroups {
         topology_topics(&request).try_for_each(|name| check_topology_topic(name))?;
         if let Some(code) = caller.denied.topics.values().next() {
             return Err((*code, "the client may not describe a topic of the topology".into()));
-        }
-        if !self.has_streams_groups() {
-            let message = "finish the Baton upgrade before you start Kafka Streams applications \
-                           with the protocol `streams`";
-            return Err((UNSUPPORTED_VERSION, message.into()));
         }
         let joins = request.member_epoch == 0;
         let member = caller.member(&request.member_id);

@@ -68,10 +68,9 @@ async fn start_nodes(count: u64, others: &[String]) -> (Vec<NodeGroups>, Arc<Fak
     for node in &nodes {
         eventually_async("the node is ready", async || node.ready()).await;
         eventually_async("the group has a leader", async || {
-            node.is_led_elsewhere(&group) || node.leading_term(&group).await.is_some()
+            node.is_led_elsewhere(&group) || node.led_for(&group).is_some()
         })
         .await;
-        node.feature_level_above(1).await;
     }
     let id = Node::random_id();
     let follow =

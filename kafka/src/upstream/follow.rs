@@ -3,7 +3,6 @@
 use super::{account, topics::TopicFollower, warnings};
 use crate::{codec::messages::MetadataResponse, gateway::Gateway};
 use baton_coordinator::types::{
-    encoding::FeatureLevel,
     ids::TopicName,
     topics::{FollowedTopic, MetaCommand, Metadata},
 };
@@ -63,10 +62,6 @@ async fn follow_topics(
             return tracing::debug!(%error, "cannot read the metadata yet, retrying");
         }
     };
-    if known.feature_level == FeatureLevel::OLDEST {
-        // Older nodes cannot read the commands. A new cluster raises its level within seconds.
-        return;
-    }
     let mut changes = follower.changes(Instant::now(), broker, answer, &known);
     let left_out = leave_out(&mut changes, &known);
     if left_out > 0 && warnings::is_due("too many topics") {
@@ -77,7 +72,7 @@ async fn follow_topics(
              others"
         );
     }
-    if known.feature_level >= FeatureLevel::V0_2 && changes.len() > CHANGES_AT_ONCE {
+    if changes.len() > CHANGES_AT_ONCE {
         changes = combine(changes, &known);
     }
     // A topic must exist before its layout.
@@ -169,6 +164,7 @@ async fn change(node: &Node, commands: Vec<MetaCommand>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use baton_coordinator::types::encoding::FeatureLevel;
     use baton_coordinator::types::topics::Layout;
 
     #[test]
@@ -210,7 +206,7 @@ mod tests {
             let name = TopicName::from(format!("t{n}"));
             MetaCommand::SetLayout { name, layout: layout(zone) }
         };
-        let mut known = Metadata { feature_level: FeatureLevel::V0_2, ..Default::default() };
+        let mut known = Metadata { feature_level: FeatureLevel::NEWEST, ..Default::default() };
         let before = (0..9).flat_map(|n| [follow(n, 3), set_layout(n, "a")]);
         for command in before {
             known.apply(&command).expect("accepted");

@@ -16,7 +16,6 @@ use crate::{
     gateway::Gateway,
     versions::{missing_for_groups, supports},
 };
-use baton_coordinator::types::encoding::FeatureLevel;
 use baton_node::Node;
 use futures_util::future::BoxFuture;
 use std::{
@@ -51,9 +50,7 @@ async fn run(gateway: Arc<Gateway>, node: Node) {
     loop {
         if Instant::now() >= watcher.next {
             if let Some((broker, answer)) = watcher.ask().await {
-                if node.metadata().feature_level >= FeatureLevel::V0_2 {
-                    watcher.store(&answer);
-                }
+                watcher.store(&answer);
                 answers.send_replace(Some((broker, Arc::new(answer))));
             }
             watcher.open_listeners().await;
@@ -72,10 +69,7 @@ async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
         gateway.relay.follow(&cluster, gateway.config.listen.port());
         let members = gateway.config.addresses_of(cluster.nodes.iter().map(|n| n.id));
         let members: Vec<u64> = members.into_keys().collect();
-        // All nodes must name the same addresses, and earlier versions count only the live nodes.
-        if node.metadata().feature_level >= FeatureLevel::V0_6
-            && gateway.upstream().members != members
-        {
+        if gateway.upstream().members != members {
             gateway.change_upstream(|upstream| upstream.set_members(members));
         }
         let is_starting = check < STARTUP_CHECKS;

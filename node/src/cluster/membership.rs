@@ -211,11 +211,10 @@ impl Inner {
         let placement = place(&shards, &hosts);
         let is_placed = |group: &RaftGroup| {
             let Some(voters) = placement.get(group) else {
-                return self.places_by_facts() && !is_undecided;
+                return !is_undecided;
             };
             let shard = self.report(*group);
-            let members = if self.data_is_on_members() { voters } else { cluster };
-            shard.settled && shard.voters == *voters && shard.members == *members
+            shard.settled && shard.voters == *voters && shard.members == *voters
         };
         let mut moving: Vec<RaftGroup> =
             self.shard_groups().filter(|group| !is_placed(group)).collect();

@@ -36,12 +36,11 @@ pub async fn place_shards(inner: Arc<Inner>) {
         let mut nodes = meta.members();
         let Some(cluster) = meta.settled_voters() else { continue };
         nodes.retain(|node, _| cluster.contains(node));
-        let only_voters = inner.data_is_on_members();
         let (shards, hosts) = inner.placement_facts(&cluster);
         for (group, voters) in place(&shards, &hosts) {
             let Some(shard) = inner.group(group).filter(|g| g.status().is_leader) else { continue };
             let mut nodes = nodes.clone();
-            nodes.retain(|node, _| !only_voters || voters.contains(node));
+            nodes.retain(|node, _| voters.contains(node));
             if let Err(reason) = change_members(&shard, voters, &nodes).await {
                 tracing::debug!(shard = group.shard(), %reason, "voters not changed yet, retrying");
             }

@@ -3,11 +3,11 @@
 use crate::{
     locks::lock,
     messages::status::{Hosting, Usage},
-    placement::{Health, Host, Hosts, Nodes, ShardFacts, ShardSize, Shards, VOTERS},
+    placement::{Health, Host, Hosts, Nodes, ShardFacts, ShardSize, Shards},
     raft_group::{META, RaftGroup},
     state::inner::Inner,
 };
-use baton_coordinator::types::{encoding::FeatureLevel, ids::Millis};
+use baton_coordinator::types::ids::Millis;
 use baton_raft::NodeId;
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
@@ -62,11 +62,6 @@ impl Inner {
         sizes
     }
 
-    /// Whether placement considers more than counts. All leaders must follow the same rules.
-    pub fn places_by_facts(&self) -> bool {
-        self.meta.image().feature_level >= FeatureLevel::V0_8
-    }
-
     /// The shards whose voters this node knows, and the nodes of `cluster`.
     pub fn placement_facts(&self, cluster: &Nodes) -> (Shards, Hosts) {
         let hostings = self.hostings();
@@ -78,12 +73,6 @@ impl Inner {
         };
         let mut shards: Shards = self.shard_groups().map(facts).collect();
         shards.retain(|_, shard| !shard.voters.is_empty());
-        if !self.places_by_facts() {
-            if shards.len() < usize::from(self.config.shards) {
-                shards.clear();
-            }
-            return (shards, self.reachable_hosts(cluster));
-        }
         let (view, metadata_bytes) = (self.leadership_view(), self.budget.used_by_metadata());
         let host = |node: NodeId| {
             let health = self.failure_of(node).unwrap_or_else(|| {
@@ -112,17 +101,6 @@ impl Inner {
         let worked_at = lock(&self.peers).get(&node).map_or(0, |peer| peer.worked_at);
         let is_lost = node != self.config.node && self.is_long_ago(worked_at);
         Some(if is_lost { Health::Lost } else { Health::Failing })
-    }
-
-    /// Below feature level 9, a node only has to answer.
-    fn reachable_hosts(&self, cluster: &Nodes) -> Hosts {
-        let is_reachable = |node: &NodeId| {
-            let answered = lock(&self.peers).get(node).map_or(0, |peer| peer.at);
-            *node == self.config.node || !self.is_long_ago(answered)
-        };
-        let reachable: Nodes = cluster.iter().copied().filter(is_reachable).collect();
-        let nodes = if reachable.len() < VOTERS { cluster } else { &reachable };
-        nodes.iter().map(|node| (*node, Host::default())).collect()
     }
 
     /// This node knows nothing about the time before its start.

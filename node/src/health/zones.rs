@@ -16,7 +16,6 @@ struct Survey {
     failing: Nodes,
     /// For the meta group and each shard: the number of its voters, and those that work.
     groups: Vec<(usize, Nodes)>,
-    is_spreading: bool,
 }
 
 impl Inner {
@@ -34,7 +33,6 @@ impl Inner {
             zones: nodes.iter().map(zone).collect(),
             failing: nodes.iter().copied().filter(is_failing).collect(),
             groups: self.raft_groups().map(group).collect(),
-            is_spreading: self.places_by_facts(),
         };
         survey.judge()
     }
@@ -81,8 +79,6 @@ impl Survey {
             "It takes three zones to tolerate the loss of one: add a node in another zone.".into()
         } else if let Some(zone) = names.iter().find(|zone| 2 * size(zone) >= self.zones.len()) {
             format!("At least half of the nodes are in zone {zone}: add nodes in other zones.")
-        } else if !self.is_spreading {
-            "Replicas are spread over zones only after `baton upgrade finish`.".into()
         } else {
             "Some replicas are still being copied: wait, or look for a nearly full disk.".into()
         }
@@ -108,7 +104,7 @@ mod tests {
         let failing: Nodes = failing.iter().copied().collect();
         let group = |voters: Nodes| (voters.len(), &voters - &failing);
         let groups = vec![group(zones.keys().copied().collect()), group(voters.into())];
-        Survey { zones, failing, groups, is_spreading: true }
+        Survey { zones, failing, groups }
     }
 
     #[test]
@@ -132,11 +128,5 @@ mod tests {
             assert_eq!(found.can_fail, can_fail, "{zones}: {found:?}");
             assert!(part.map_or(found.advice.is_none(), has_part), "{zones}: {found:?}");
         }
-    }
-
-    #[test]
-    fn an_unfinished_upgrade_is_named() {
-        let found = Survey { is_spreading: false, ..survey("abcabc", [1, 3, 6], &[]) }.judge();
-        assert!(found.advice.is_some_and(|text| text.contains("`baton upgrade finish`")));
     }
 }

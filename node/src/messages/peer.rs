@@ -134,8 +134,7 @@ pub fn read_rest<T: Serialize>(status: &mut NodeStatus, message: &T, bytes: &[u8
     {
         status.newest_level = FeatureLevel(u16::from_be_bytes(*level));
         status.hosted_shards = FeatureLevel::NEWEST.decode_body(rest).unwrap_or_default();
-        if status.newest_level >= FeatureLevel::V0_2
-            && let Some((rest, length)) = rest.split_last_chunk::<4>()
+        if let Some((rest, length)) = rest.split_last_chunk::<4>()
             && let Some(start) = rest.len().checked_sub(u32::from_be_bytes(*length) as usize)
         {
             status.details = FeatureLevel::NEWEST.decode_body(&rest[start..]).unwrap_or_default();

@@ -108,33 +108,3 @@ fn votes_and_leaderships_are_even_after_random_changes() {
         }
     }
 }
-
-/// During an upgrade, each leader would otherwise wait for another one to move a shard.
-#[test]
-fn counts_are_evened_out_with_the_same_moves_as_in_version_0_7() {
-    let mut random = baton_testkit::Rng(8);
-    for _ in 0..300 {
-        let all = nodes(1..=random.range(3, 9));
-        let mut voters = Placement::new();
-        for group in 1..=random.range(1, 20) as u16 {
-            let chosen = voters.entry(RaftGroup(group)).or_default();
-            while chosen.len() < VOTERS {
-                chosen.insert(random.range(1, all.len() as u64));
-            }
-        }
-        let placed = place_evenly(&voters, &all);
-        loop {
-            let count = |node: &&NodeId| voters.values().filter(|v| v.contains(*node)).count();
-            let (most, least) = (all.iter().max_by_key(count), all.iter().min_by_key(count));
-            let (most, least) = (most.unwrap(), least.unwrap());
-            if count(&most) <= count(&least) + 1 {
-                break;
-            }
-            let first = voters.values_mut().find(|v| v.contains(most) && !v.contains(least));
-            let first = first.unwrap();
-            first.remove(most);
-            first.insert(*least);
-        }
-        assert_eq!(placed, voters);
-    }
-}

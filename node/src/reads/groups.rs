@@ -24,7 +24,6 @@ use baton_coordinator::{
     decide::{GroupProblem, OverviewTimes, group_overview},
     shard::shard_of,
     types::{
-        encoding::FeatureLevel,
         ids::GroupId,
         state::{Group, GroupKind},
         streams::STREAMS_PROTOCOL_TYPE,
@@ -200,13 +199,7 @@ impl Inner {
     pub async fn list_page(&self, page: GroupPage) -> Result<Vec<GroupInfo>, RequestError> {
         let (hosted, remote): (Vec<u16>, Vec<u16>) =
             (0..self.config.shards).partition(|shard| self.hosts(RaftGroup::of(*shard)));
-        let query = if self.meta.image().feature_level >= FeatureLevel::V0_6 {
-            ShardQuery::Page(page.clone())
-        } else {
-            ShardQuery::Groups { group: None, only_problems: false }
-        };
-        let mut found = self.read_groups(&remote, query).await?;
-        found.retain(|g| page.includes(&g.group, g.state, g.classic));
+        let mut found = self.read_groups(&remote, ShardQuery::Page(page.clone())).await?;
         found.extend(self.hosted_page(&page, &hosted));
         found.sort_by(|a, b| a.group.cmp(&b.group));
         found.truncate(page.limit);
@@ -247,22 +240,16 @@ impl Inner {
             return size;
         }
         let shard = shard_of(group, self.config.shards);
-        if self.meta.image().feature_level >= FeatureLevel::V0_6 {
-            let query = [(shard, ShardQuery::Size(group.clone(), read))].into();
-            if let Some(ShardAnswer::Size(size)) = self.read_shards(query).await.remove(&shard) {
-                return size;
-            }
+        let query = [(shard, ShardQuery::Size(group.clone(), read))].into();
+        match self.read_shards(query).await.remove(&shard) {
+            Some(ShardAnswer::Size(size)) => size,
+            _ => MEDIUM_READ_MAX,
         }
-        MEDIUM_READ_MAX
     }
 
     pub async fn search_keys(&self, search: KeySearch) -> FoundKeys {
         let queries = (0..self.config.shards).map(|s| (s, ShardQuery::Keys(search.clone())));
-        // Nodes of earlier versions cannot read the query.
-        let answers = match self.meta.image().feature_level < FeatureLevel::V0_4 {
-            true => self.read_hosted_shards(&queries.collect()).await,
-            false => self.read_shards(queries.collect()).await,
-        };
+        let answers = self.read_shards(queries.collect()).await;
         let parts = answers.values().filter_map(|answer| match answer {
             ShardAnswer::Keys(found) => Some(found),
             ShardAnswer::Groups(_) | ShardAnswer::Events(_) | ShardAnswer::Size(_) => None,
@@ -340,7 +327,6 @@ impl Inner {
                 .with_silence(silent.get(&id))
                 .with_stalls(stalled.get(&id));
             if !has_quorum {
-                // `baton group why` of Baton 0.2 takes its exit code from "has no quorum".
                 let text = format!("shard {} has no quorum: the group cannot change", shared.id);
                 overview.problem = Some(GroupProblem { text, for_ms: None });
             }

@@ -20,10 +20,7 @@ use crate::{
 };
 use baton_coordinator::{
     command::GroupError,
-    types::{
-        encoding::FeatureLevel,
-        ids::{GroupId, TopicName},
-    },
+    types::ids::{GroupId, TopicName},
 };
 use baton_raft::{BoxFuture, NodeId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -133,9 +130,6 @@ impl Node {
 async fn ask(inner: Arc<Inner>, node: NodeId, query: LagQuery) -> Result<LagAnswer, String> {
     if node == inner.config.node {
         return inner.answer_lag_query(query).await;
-    }
-    if inner.newest_level_of(node).is_some_and(|level| level < FeatureLevel::V0_3) {
-        return Err(format!("node {node} runs an older version, which reports no lag"));
     }
     match forward::call(&inner, node, &PeerRequest::Lag(query), PEER_TIMEOUT).await {
         Ok(PeerResponse::Lag(answer)) => answer,

@@ -20,7 +20,6 @@ use baton_coordinator::{
     routes::{Routes, Selection},
     shard::shard_of,
     types::{
-        encoding::FeatureLevel,
         ids::{GroupId, Millis},
         state::Group,
     },
@@ -69,10 +68,6 @@ impl Inner {
     }
 
     async fn forward_routes(&self, node: u64, query: RoutesQuery) -> Found {
-        if self.newest_level_of(node).is_some_and(|level| level < FeatureLevel::V0_3) {
-            let reason = format!("node {node} runs an older version, which has no routes");
-            return Err(GroupError::Unavailable { reason });
-        }
         let timeout = Duration::from_millis(query.wait_ms + FORWARD_MS);
         let reason = match forward::call(self, node, &PeerRequest::Routes(query), timeout).await {
             Ok(PeerResponse::Routes(result)) => return result.map(Some),

@@ -5,7 +5,6 @@ use crate::{
     requests::forward::{self, PeerCallError},
     state::inner::{GatewayHandler, Inner, Node},
 };
-use baton_coordinator::types::encoding::FeatureLevel;
 use baton_raft::{BoxFuture, NodeId, PeerError};
 use std::time::Duration;
 
@@ -13,11 +12,6 @@ impl Node {
     /// Sets the handler for calls of other gateways. Only the first handler is used.
     pub fn serve_gateway_calls(&self, handler: GatewayHandler) {
         self.0.gateway.get_or_init(|| handler);
-    }
-
-    /// Whether every node of the cluster understands [`call_gateway`](Self::call_gateway).
-    pub fn has_gateway_calls(&self) -> bool {
-        self.metadata().feature_level >= FeatureLevel::V0_3
     }
 
     /// Sends a message to the gateway of another node, once, and waits for its reply.

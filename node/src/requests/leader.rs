@@ -17,10 +17,7 @@ use crate::{
 use baton_coordinator::{
     command::{Command, GroupError, Request, Response},
     shard::shard_of,
-    types::{
-        encoding::FeatureLevel,
-        ids::{GroupId, MemberId, Millis, Term},
-    },
+    types::ids::{GroupId, MemberId, Millis, Term},
 };
 use baton_raft::NodeId;
 use std::time::Duration;
@@ -187,9 +184,8 @@ impl Inner {
     ) -> Outcome {
         let history = &self.shards[usize::from(shard)].history;
         let read = lock(history).begin_read(&group, first, next);
-        let marks_gaps = self.meta.image().feature_level >= FeatureLevel::V0_5;
         match baton_raft::blocking(move || read.select(&selection)).await.flatten() {
-            Ok(Selected { records, is_truncated: true }) if marks_gaps => {
+            Ok(Selected { records, is_truncated: true }) => {
                 Outcome::Done(Ok(Response::TruncatedHistory(records)))
             }
             Ok(Selected { records, .. }) => Outcome::Done(Ok(Response::History(records))),

@@ -11,10 +11,7 @@ use crate::{
     replica::checksums::Standing,
     state::inner::{Inner, Node, PeerStatus},
 };
-use baton_coordinator::types::{
-    encoding::FeatureLevel,
-    ids::{GroupId, Millis, Term},
-};
+use baton_coordinator::types::ids::{GroupId, Millis, Term};
 use baton_raft::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,11 +20,6 @@ use std::{
 };
 
 impl Inner {
-    /// Whether only the members of a shard have its data. Before that, all nodes are members.
-    pub fn data_is_on_members(&self) -> bool {
-        self.meta.image().feature_level >= FeatureLevel::DATA_ON_MEMBERS
-    }
-
     /// Whether this node has the current data of a Raft group. An outvoted shard counts as
     /// absent, so the node asks its peers instead (`safety.md` 26).
     pub fn hosts(&self, group: RaftGroup) -> bool {
@@ -37,11 +29,9 @@ impl Inner {
         if self.is_out_of_use(group) {
             return false;
         }
-        !self.data_is_on_members() || {
-            let moved_in = self.shards[usize::from(group.shard())].moved_in.load(Ordering::Acquire);
-            let term = self.raft.get().and_then(|raft| raft.term_as_voter(group.0));
-            term.is_some_and(|term| term > moved_in)
-        }
+        let moved_in = self.shards[usize::from(group.shard())].moved_in.load(Ordering::Acquire);
+        let term = self.raft.get().and_then(|raft| raft.term_as_voter(group.0));
+        term.is_some_and(|term| term > moved_in)
     }
 
     /// What this node, or else another one, reports of a Raft group.
@@ -216,10 +206,6 @@ impl Inner {
 
     pub fn is_disk_full(&self) -> bool {
         self.group(META).is_some_and(|group| group.has_full_disk())
-    }
-
-    pub fn newest_level_of(&self, peer: NodeId) -> Option<FeatureLevel> {
-        lock(&self.peers).get(&peer).map(|p| p.status.newest_level)
     }
 }
 

@@ -4,13 +4,13 @@ use super::{
     format,
     rules::{self, Explained},
 };
+use crate::first_seen::Pass;
 use crate::traces::trace::{START, Trace, TraceStep};
 use baton_coordinator::{
     command::*,
     shard::*,
     types::{
         config::{Limits, Setting},
-        encoding::FeatureLevel,
         ids::*,
         state::Group,
         topics::*,
@@ -41,7 +41,7 @@ pub struct StreamsReplay {
 }
 
 impl StreamsReplay {
-    pub fn new(trace: &Trace, level: FeatureLevel) -> Self {
+    pub fn new(trace: &Trace, pass: Pass) -> Self {
         let mut limits = Limits::default();
         if let Some(max) = trace.setting("group.streams.max.size") {
             limits.members_max = max as usize;
@@ -50,7 +50,7 @@ impl StreamsReplay {
             Some((Setting::named(name.strip_prefix("group.")?)?, value.as_u64()?))
         };
         let mut replay = StreamsReplay {
-            harness: ShardHarness::starting_at(START, limits).at_level(level),
+            harness: pass.prepare(ShardHarness::starting_at(START, limits)),
             term: 1,
             fired: Vec::new(),
             topologies: trace.topologies.clone(),

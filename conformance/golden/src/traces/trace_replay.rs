@@ -13,13 +13,13 @@ use super::{
     rules::KnownDifferences,
     trace::*,
 };
+use crate::first_seen::Pass;
 use baton_coordinator::{
     command::*,
     decide::offload::Task,
     records::*,
     shard::*,
     types::config::{Limits, Setting},
-    types::encoding::FeatureLevel,
     types::ids::*,
     types::state::{Group, TargetInputs},
     types::topics::*,
@@ -81,7 +81,7 @@ pub struct TraceReplay {
 }
 
 impl TraceReplay {
-    pub fn new(trace: &Trace, level: FeatureLevel) -> Self {
+    pub fn new(trace: &Trace, pass: Pass) -> Self {
         let mut limits = Limits::default();
         let of = |name: &str, default: u64| trace.setting(name).unwrap_or(default);
         limits.classic.initial_rebalance_delay_ms = of("group.initial.rebalance.delay.ms", 3_000);
@@ -101,7 +101,7 @@ impl TraceReplay {
             follows_unused_id: false,
             returns_to_unassigned: false,
             join_timed_out: false,
-            harness: ShardHarness::starting_at(START, limits).at_level(level),
+            harness: pass.prepare(ShardHarness::starting_at(START, limits)),
             waiting: BTreeMap::new(),
             fired: Vec::new(),
             names: MemberSymbols::default(),

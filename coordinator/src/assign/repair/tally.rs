@@ -121,7 +121,7 @@ impl<'a> Tally<'a> {
                 weight: proposal.costs.weights[index].into(),
                 is_failing: c.failure(&p).is_some(),
                 is_widespread: c.failure(&p).is_some_and(|stall| stall.is_widespread),
-                cohort: c.checkup.and_then(|c| c.health.crashes.cohort(&p, c.now)),
+                cohort: c.checkup.health.crashes.cohort(&p, c.checkup.now),
                 p,
                 index,
                 wanted,

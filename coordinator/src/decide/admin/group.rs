@@ -14,7 +14,7 @@ use crate::{
     health::HealthChange,
     invariants,
     records::Record,
-    types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::STATIC_LEAVE_EPOCH},
+    types::{history_kind::HistoryKind, ids::*, state::STATIC_LEAVE_EPOCH},
 };
 
 /// Deletes an empty group. Holds prevent the deletion unless `force` is set, which gives up the
@@ -94,7 +94,7 @@ pub fn inherit_epoch(draft: &mut Draft, group: &GroupId, epoch: Epoch) -> Respon
     // The number comes from the members' requests, and must leave room to count on.
     let epoch = epoch.min(Epoch::MAX / 2);
     let inherited = draft.group().and_then(|g| g.inherited_epoch).unwrap_or(0);
-    if epoch > inherited && draft.context.metadata.feature_level >= FeatureLevel::V0_6 {
+    if epoch > inherited {
         if draft.group().is_none() {
             draft.create_group(group);
         }

@@ -10,7 +10,6 @@ use crate::{
     draft::Draft,
     records::Record,
     types::{
-        encoding::FeatureLevel,
         history_kind::HistoryKind,
         ids::*,
         pause::{PAUSE_MAX_MS, Pause},
@@ -20,7 +19,6 @@ use crate::{
 
 pub fn pause(draft: &mut Draft, group: &GroupId, for_ms: u64) -> Result<Response, GroupError> {
     if !(1..=PAUSE_MAX_MS).contains(&for_ms) {
-        // The command line of Baton 0.2 parses this sentence.
         return invalid("for_ms", format!("{for_ms} is not in 1 to {PAUSE_MAX_MS}"));
     }
     let g = require_consumer_group(draft, group, "its rebalances cannot be paused")?;
@@ -89,10 +87,6 @@ pub fn require_consumer_group<'a>(
             "group",
             "it belongs to a Kafka Streams application, which this request does not support",
         ),
-        // Nodes of feature level 1 cannot read the records.
-        GroupKind::Consumer if draft.context.metadata.feature_level < FeatureLevel(2) => {
-            Err(GroupError::UpgradeIncomplete)
-        }
         GroupKind::Consumer => Ok(g),
     }
 }

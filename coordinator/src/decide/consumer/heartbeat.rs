@@ -14,7 +14,7 @@ use crate::{
     },
     draft::Draft,
     reconcile::{self, reports},
-    types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, shared::Shared, state::*},
+    types::{history_kind::HistoryKind, ids::*, shared::Shared, state::*},
 };
 
 pub fn heartbeat(
@@ -48,7 +48,7 @@ pub fn heartbeat(
         instance_id: h.instance_id.as_ref(),
         session_ms: draft.context.metadata.kafka_session_ms(group),
         reports_only_assigned: &|m| reports_only_assigned(h, m),
-        may_lag: h.is_after_loss && draft.context.metadata.feature_level >= FeatureLevel::V0_4,
+        may_lag: h.is_after_loss,
     };
     if h.epoch < 0 {
         return kafka_member::leave(draft, group, &sender);

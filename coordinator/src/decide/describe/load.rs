@@ -75,7 +75,7 @@ pub fn load_view(
 
 /// The load is a mean of the last minute, so it is too low for that long after a failure.
 fn failing(g: &Group, of: &Measurements) -> Option<LoadProblem> {
-    let checkup = of.checkup.as_ref()?;
+    let checkup = &of.checkup;
     let is_recent = |at| checkup.now < at + (RECENT_SLOTS as u64 + 1) * SLOT_MS;
     let is_failing = checkup.health.stalls(g).any(|(_, stall)| stall.error.is_some());
     (is_failing || checkup.health.recovered_at.is_some_and(is_recent)).then(|| LoadProblem {

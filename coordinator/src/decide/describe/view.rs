@@ -41,7 +41,7 @@ pub struct LeaderTimes {
     retries: BTreeMap<MemberId, u64>,
     shard_ms: u64,
     silence: Option<Silence>,
-    checkup: Option<Checkup>,
+    checkup: Checkup,
 }
 
 impl LeaderTimes {
@@ -50,7 +50,7 @@ impl LeaderTimes {
         wall_us: u64,
         shard_ms: u64,
         timing: &dyn Timing,
-        checkup: Option<Checkup>,
+        checkup: Checkup,
     ) -> Self {
         let mut holds = BTreeMap::new();
         for h in g.holds.values() {
@@ -74,8 +74,7 @@ impl LeaderTimes {
         let retry = |id: &MemberId| {
             Some((id.clone(), timing.remaining(&Timer::RetryPreparation { member: id.clone() })?))
         };
-        let retries =
-            checkup.iter().flat_map(|c| c.health.postponed.keys()).filter_map(retry).collect();
+        let retries = checkup.health.postponed.keys().filter_map(retry).collect();
         let sessions = timing.sessions(g.kind());
         Self {
             now_ms: wall_us / 1000,
@@ -226,7 +225,7 @@ pub fn group_view(
 /// Programs that wait for a drain give up once the group is stable, so it is not while more moves
 /// are expected.
 fn state(g: &Group, times: &LeaderTimes) -> GroupState {
-    let is_draining = times.checkup.as_ref().is_some_and(|c| c.awaits_start(g))
+    let is_draining = times.checkup.awaits_start(g)
         && g.members.values().any(|m| m.draining && !m.assigned.is_empty());
     match g.state() {
         GroupState::Stable if is_draining => GroupState::Reconciling,
@@ -235,7 +234,7 @@ fn state(g: &Group, times: &LeaderTimes) -> GroupState {
 }
 
 fn health(g: &Group, times: &LeaderTimes, image: &Metadata) -> HealthView {
-    let Some(checkup) = &times.checkup else { return HealthView::default() };
+    let checkup = &times.checkup;
     let overview =
         group_overview(g, image, OverviewTimes { wall_ms: times.now_ms, shard_ms: times.shard_ms })
             .with_silence(times.silence.as_ref())

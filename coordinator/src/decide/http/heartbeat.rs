@@ -23,7 +23,7 @@ use crate::{
     },
     draft::Draft,
     reconcile,
-    types::{encoding::FeatureLevel, ids::*, keys::keys_topic, state::*},
+    types::{ids::*, state::*},
 };
 
 const REBALANCE_TIMEOUT_MS: std::ops::RangeInclusive<u64> = 1_000..=3_600_000;
@@ -63,8 +63,6 @@ pub fn heartbeat(
     let response = if draft.unfinished { brief_heartbeat_view } else { heartbeat_view };
     let accepts_statements = accepts_statements(draft);
     let mut view = HeartbeatView { accepts_statements, ..response(g, m, h) };
-    view.accepts_load &= keys::require_level(draft).is_ok();
-    view.accepts_stalled = draft.context.metadata.feature_level >= FeatureLevel::V0_4;
     view.withheld = draft.context.withheld;
     Ok(Response::Heartbeat(view))
 }
@@ -88,7 +86,7 @@ fn validate(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
         return invalid("capacity", format!("{c} is not in 0 to {CAPACITY_MAX}"));
     }
     validate_statements(h)?;
-    validate_level_5(draft, h)?;
+    validate_join_fields(h)?;
     check_assignor(draft.context.limits, h.assignor.as_ref())?;
     if h.epoch == 0
         && h.subscribed_topics.is_none()
@@ -103,8 +101,7 @@ fn validate(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
     Ok(())
 }
 
-/// Checks the fields that nodes of version 0.2 cannot read.
-fn validate_level_5(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
+fn validate_join_fields(h: &Heartbeat) -> Result<(), GroupError> {
     let of_joins = [
         ("singleton", h.singleton),
         ("address", h.client.address.is_some()),
@@ -118,9 +115,7 @@ fn validate_level_5(draft: &Draft, h: &Heartbeat) -> Result<(), GroupError> {
     if h.profile.max_partitions == Some(0) {
         return invalid("max_partitions", "it must be at least 1");
     }
-    let subscribes = h.subscribed_topics.as_ref().is_some_and(|t| t.contains(keys_topic()));
-    let is_new = field.is_some() || subscribes || h.hands_over;
-    if is_new { keys::require_level(draft) } else { Ok(()) }
+    Ok(())
 }
 
 fn validate_statements(h: &Heartbeat) -> Result<(), GroupError> {

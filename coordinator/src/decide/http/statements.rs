@@ -78,7 +78,7 @@ fn runs(h: &Heartbeat, p: &Partition) -> bool {
 /// no other member can own a partition, it returns to the member under a new token.
 fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
     let (id, Some(first), Some(g)) = (&h.member, partitions.first(), draft.group()) else { return };
-    let is_outage = draft.checkup().is_some_and(|c| c.is_outage(g, &first.topic));
+    let is_outage = draft.checkup().is_outage(g, &first.topic);
     let (cause, keys) = (describe(g, h, partitions), g.key_names(partitions.iter()).into_values());
     // During a pause no target follows that could find another owner.
     if draft.group().is_some_and(|g| g.pause.is_some()) {

@@ -60,9 +60,9 @@ pub fn brief_heartbeat_view(g: &Group, m: &Member, h: &Heartbeat) -> HeartbeatVi
         accepts_load: g.balances_by_load(),
         waited_at_most_ms: h.wait_ms.min(wait_max_ms(m.session_advertised_ms)),
         notices: notices(g, m, h),
+        accepts_stalled: true,
         // The caller knows these.
         accepts_statements: false,
-        accepts_stalled: false,
         withheld: None,
     }
 }

@@ -47,10 +47,3 @@ fn the_largest_generation_leaves_room_to_count_on() {
     w.request(Command::InheritEpoch { epoch: Epoch::MAX }).expect("accepted");
     assert_eq!(visit_as_classic(&mut w), 1 << 30);
 }
-
-#[test]
-fn nothing_is_stored_below_level_8() {
-    let mut w = harness(|_| {}).at_level(FeatureLevel::V0_5);
-    w.request(Command::InheritEpoch { epoch: 11 }).expect("accepted");
-    assert!(w.shard.state().groups.is_empty());
-}

@@ -71,8 +71,7 @@ impl Lane {
         let group = self.group.as_str();
         let (began, coordinator) = (Instant::now(), self.coordinator(state).await?);
         let take = async {
-            let level = self.node.metadata().feature_level;
-            let subscription = self.upstream.first_subscription(&coordinator, group, level).await?;
+            let subscription = self.upstream.first_subscription(&coordinator, group).await?;
             self.upstream.take(&coordinator, group, term, subscription).await
         };
         let result = tokio::select! { biased;

@@ -12,7 +12,6 @@ use crate::{
 };
 use baton_coordinator::types::{
     config::{GroupConfig, Overrides, Setting},
-    encoding::FeatureLevel,
     topics::{MetaCommand, MetaError},
 };
 use baton_node::MetaRequestError;
@@ -46,7 +45,7 @@ impl Lane {
                  DESCRIBE_CONFIGS ACL on groups"
             );
         }
-        let settings = settings(&result.configs, self.node.metadata().feature_level);
+        let settings = settings(&result.configs);
         if settings.is_empty() {
             return Ok(());
         }
@@ -74,10 +73,10 @@ impl Lane {
 }
 
 /// The settings of Baton that correspond to those of the group.
-fn settings(configs: &[Config], level: FeatureLevel) -> Overrides {
+fn settings(configs: &[Config]) -> Overrides {
     let known = configs.iter().filter_map(|c| {
         let value = c.value.as_deref()?.parse().ok()?;
-        let setting = Setting::named(&c.name).filter(|s| s.is_known_at(level))?;
+        let setting = Setting::named(&c.name)?;
         Some((setting, value, c.config_source == GROUP_CONFIG))
     });
     let known: Vec<(Setting, u64, bool)> = known.collect();
@@ -104,7 +103,6 @@ mod tests {
             config_source,
             ..Default::default()
         };
-        let settings = |configs: &[Config]| settings(configs, FeatureLevel::NEWEST);
         let (session, heartbeat) =
             ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms");
         let defaults = [config(session, "45000", 5), config(heartbeat, "5000", 5)];
@@ -118,6 +116,5 @@ mod tests {
         assert_eq!(settings(&[config("share.session.timeout.ms", "45000", 8)]), Overrides::new());
         let standbys = [config("streams.num.standby.replicas", "1", 8)];
         assert_eq!(settings(&standbys), [(Setting::StreamsStandbys, 1)].into());
-        assert_eq!(super::settings(&standbys, FeatureLevel::DATA_ON_MEMBERS), Overrides::new());
     }
 }

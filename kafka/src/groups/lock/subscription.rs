@@ -15,9 +15,7 @@ use crate::{
     error_codes::{NONE, RETRIABLE, TOPIC_AUTHORIZATION_FAILED},
     groups::offsets::READ_VERSION,
 };
-use baton_coordinator::{
-    consumer_protocol::ConsumerProtocolSubscription, types::encoding::FeatureLevel,
-};
+use baton_coordinator::consumer_protocol::ConsumerProtocolSubscription;
 use std::collections::BTreeSet;
 
 /// No version of a subscription. Kafka ignores the version when it looks for the topics. It checks
@@ -56,17 +54,12 @@ impl Subscription {
 }
 
 impl UpstreamGroup {
-    /// The subscription for a new lock, in a cluster with this feature level.
+    /// The subscription for a new lock.
     pub async fn first_subscription(
         &self,
         coordinator: &str,
         group: &str,
-        level: FeatureLevel,
     ) -> Result<Subscription, LockError> {
-        // A node of 0.2 that took the lock over would leave its subscription as it is.
-        if level < FeatureLevel::V0_3 {
-            return Ok(Subscription::Unreadable);
-        }
         // The upstream silently omits the offsets of topics that the account may not describe.
         let any = OffsetFetchRequestTopic { name: ANY_TOPIC.into(), partition_indexes: vec![0] };
         let probed = self.read_offsets(coordinator, group, Some(vec![any])).await?;

@@ -9,7 +9,6 @@ use baton_coordinator::{
     command::classic::{ClassicCommand, ClassicHeartbeat},
     command::{Command, ConsumerView, Response, StreamsStatus},
     types::{
-        encoding::FeatureLevel,
         ids::{GroupId, Millis},
         setting::Setting,
         topics::Metadata,
@@ -81,10 +80,7 @@ impl NodeGroups {
             false => None,
         };
         let wait_ms = long_poll.as_ref().map(|long_poll| long_poll.for_ms);
-        // At earlier levels, a member is fenced if it misses more than one epoch.
-        let skips_epochs = may_long_poll
-            && heartbeats.habit() == Habit::GivesUp
-            && metadata.feature_level >= FeatureLevel::V0_4;
+        let skips_epochs = may_long_poll && heartbeats.habit() == Habit::GivesUp;
         let mut result = match command {
             Command::ConsumerGroupHeartbeat(h) if skips_epochs => {
                 let join_ms = JOIN_WAIT_MS.min(shortened(longest_ms));

@@ -2,9 +2,7 @@
 
 use super::*;
 use crate::groups::lock::Subscription;
-use baton_coordinator::{
-    consumer_protocol::ConsumerProtocolSubscription, types::encoding::FeatureLevel,
-};
+use baton_coordinator::consumer_protocol::ConsumerProtocolSubscription;
 
 /// The topics that Kafka finds in the lock's subscription. `None`: it cannot parse it.
 fn subscribed(upstream: &FakeUpstream) -> Option<Vec<String>> {
@@ -56,12 +54,4 @@ async fn the_subscription_is_unreadable_if_the_account_may_miss_offsets() {
     upstream.group().hides_topics = true;
     join(&groups).await;
     assert_eq!(subscribed(&upstream), None);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_subscription_is_unreadable_while_a_node_of_0_2_may_take_the_lock_over() {
-    let (groups, upstream) = start().await;
-    let (locks, address) = (&groups.lanes.0.upstream, format!("127.0.0.1:{}", upstream.port));
-    let subscription = locks.first_subscription(&address, "g", FeatureLevel::V0_2).await;
-    assert_eq!(subscription.expect("chosen"), Subscription::Unreadable);
 }

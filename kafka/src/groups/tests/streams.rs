@@ -1,7 +1,7 @@
 //! Groups of Kafka Streams applications.
 
 use super::*;
-use crate::{codec::api, error_codes::*};
+use crate::error_codes::*;
 use baton_coordinator::{command::StreamsStatus, types::config::Setting};
 
 const CHANGELOG: &str = "g-store-changelog";
@@ -53,8 +53,6 @@ fn streams_heartbeat(member_epoch: i32) -> StreamsGroupHeartbeatRequest {
 
 async fn start_for_streams() -> NodeGroups {
     let (groups, _upstream) = start().await;
-    eventually_async("the API is offered", async || !groups.hides(api::STREAMS_GROUP_HEARTBEAT))
-        .await;
     let settings = [(Setting::StreamsInitialDelay, Some(0))].into();
     let command = MetaCommand::SetGroupConfig { group: "g".into(), settings };
     groups.node.change_metadata(command).await.expect("changed");

@@ -15,7 +15,6 @@ use crate::{
 use baton_coordinator::{
     shard::shard_of,
     types::{
-        encoding::FeatureLevel,
         ids::{GroupId, Millis, TopicName},
         state::Group,
     },
@@ -130,19 +129,11 @@ impl Inner {
         let late = is_old.then(|| "the upstream did not respond in time".into());
         Ok(Some(GroupLag {
             topics: reading.topics.to_vec(),
-            former_topics: self.former_topics(&group, &reading),
+            former_topics: readers::former_topics(&group, &reading.topics),
             owners: readers::owners(&group),
             age_ms: reading.read_at.map(|at| self.now() - at),
             problem: reading.problem.or(late),
         }))
-    }
-
-    /// Older nodes count every topic, and all nodes must show the same total.
-    fn former_topics(&self, g: &Group, reading: &Reading) -> BTreeSet<TopicName> {
-        match self.meta.image().feature_level >= FeatureLevel::V0_4 {
-            true => readers::former_topics(g, &reading.topics),
-            false => BTreeSet::new(),
-        }
     }
 
     /// The Kafka groups that this node leads. With a topic: all its groups that use the topic.
@@ -150,7 +141,7 @@ impl Inner {
         let total = |(group, g): (GroupId, Arc<Group>)| {
             let is_kafka = self.config.limits.external_offsets && readers::has_upstream_offsets(&g);
             let reading = self.lag.get(&group).filter(|_| is_kafka).unwrap_or_default();
-            let former = self.former_topics(&g, &reading);
+            let former = readers::former_topics(&g, &reading.topics);
             let counts = |name| topic.map_or_else(|| !former.contains(name), |only| only == name);
             let topics = || reading.topics.iter().filter(|t| counts(&t.topic));
             let is_listed = match topic {
