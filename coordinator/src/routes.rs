@@ -3,7 +3,7 @@
 //! A route is a hint. It may be outdated when it is used, so the member that gets a request checks
 //! whether it owns the partition.
 
-use crate::types::{encoding::since_v0_6, ids::*, keys::*, state::*};
+use crate::types::{ids::*, keys::*, state::*};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +59,7 @@ pub struct Route {
     /// None while no member works on the partition.
     pub member: Option<MemberId>,
     pub address: Option<String>,
-    #[serde(default, with = "since_v0_6", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_suspended: bool,
 }
 

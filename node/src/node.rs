@@ -65,7 +65,7 @@ impl Node {
         })
     }
 
-    /// Libraries before 0.3 name all their partitions in every heartbeat. Without them, the request
+    /// A member may name all their partitions in every heartbeat. Without them, the request
     /// is cheap to copy, to forward and to keep as a long poll.
     fn omit_needless_owned(&self, request: &mut Request) {
         if let Command::Heartbeat(h) = &mut request.command

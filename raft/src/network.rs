@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::api::{GroupNo, NodeId, PeerError};
 use crate::election::LeaderContact;
 use crate::peer::{Delivery, Peers};
-use crate::snapshot::SnapshotData;
+use crate::snapshot::StoredSnapshot;
 use crate::types::{LogId, Snapshot, TypeConfig, Vote, decode, encode};
 
 mod copy;
@@ -40,31 +40,24 @@ use wire::AppendResponse;
 const APPEND: u8 = 0;
 const VOTE: u8 = 1;
 const PRE_VOTE: u8 = 2;
-pub const SNAPSHOT: u8 = 3;
+// Kind 3 was a whole snapshot, and must not be reused.
 pub const TRANSFER: u8 = 4;
 /// Opaque call of the node crate, not a Raft message.
 pub const FORWARD: u8 = 5;
 /// Durable positions of the sender, for its restore guard.
 pub const POSITIONS: u8 = 6;
-/// A part of a large message, and the request to handle the complete one. Earlier versions refuse
-/// these kinds, and then get the whole message at once.
+/// A part of a large message, and the request to handle the complete one.
 const MESSAGE_PART: u8 = 7;
 const MESSAGE_END: u8 = 8;
 /// The same for a snapshot, which the receiver keeps in a file.
 const SNAPSHOT_PART: u8 = 9;
 const SNAPSHOT_END: u8 = 10;
-/// The receiver lacks an entry that it has acknowledged. Earlier versions refuse this kind, and
-/// then stay out of the group until its next term.
+/// The receiver lacks an entry that it has acknowledged.
 const LOST_ENTRY: u8 = 11;
-/// Asks whether the receiver's log excludes the sender's last committed entries. Earlier versions
-/// refuse this kind.
+/// Asks whether the receiver's log excludes the sender's last committed entries.
 const COMPARE_LOG: u8 = 12;
-/// A part that only tests the link, and that the receiver discards. Versions before 0.8 refuse it.
+/// A part that only tests the link, and that the receiver discards.
 const PROBE_PART: u8 = 13;
-
-/// How every version refuses a kind that it does not know. A refusal carries only a text, and
-/// nodes of Baton 0.2 compare it with this one, so it serves as a code and must not change.
-const UNKNOWN_KIND: &str = "unknown message kind";
 
 /// openraft's own timeouts suit only a fast network and disk, but it accepts later replies. A lease
 /// counts from the time of sending, so a late reply cannot lengthen it.
@@ -72,10 +65,8 @@ const APPEND_TIMEOUT: Duration = Duration::from_millis(1000);
 const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(1000);
 /// A vote waits for the voter's disk.
 const VOTE_TIMEOUT: Duration = Duration::from_millis(3000);
-/// Interval between two attempts to send parts to a peer of an earlier version.
-const PARTS_RETRY: Duration = Duration::from_secs(10);
 
-/// Time to store a message of this length, or to send it to a peer of an earlier version.
+/// Time to store a message of this length.
 fn time_for(length: usize) -> Duration {
     APPEND_TIMEOUT + Duration::from_micros(length as u64)
 }
@@ -93,8 +84,6 @@ pub struct PeerClient {
     group: GroupNo,
     to: NodeId,
     leader_contact: Arc<LeaderContact>,
-    /// When the peer has refused parts.
-    refused_parts: Option<Instant>,
     /// The last logged reason why a copy did not advance.
     reported: Option<(String, Instant)>,
     has_logged_loss: bool,
@@ -146,15 +135,7 @@ pub async fn send_probe(peers: Peers, to: NodeId, length: usize) -> bool {
 
 impl PeerClient {
     fn new(peers: Peers, group: GroupNo, to: NodeId, leader_contact: Arc<LeaderContact>) -> Self {
-        PeerClient {
-            peers,
-            group,
-            to,
-            leader_contact,
-            refused_parts: None,
-            reported: None,
-            has_logged_loss: false,
-        }
+        PeerClient { peers, group, to, leader_contact, reported: None, has_logged_loss: false }
     }
 
     async fn rpc<Q: serde::Serialize, R: serde::de::DeserializeOwned>(
@@ -205,33 +186,22 @@ impl PeerClient {
         if body.len() <= MAX_WHOLE {
             return self.call(APPEND, body, false, APPEND_TIMEOUT).await;
         }
-        let timeout_after = time_for(body.len());
-        if self.refused_parts.is_none_or(|at| at.elapsed() >= PARTS_RETRY) {
-            let transfer = parts::new_transfer();
-            let content = Content::Message(&body);
-            let on_part = |_, remaining| {
-                if let Some(remaining) = remaining {
-                    self.leader_contact.deliveries.record(self.to, remaining, Instant::now());
-                }
-            };
-            match self.send_parts(MESSAGE_PART, transfer, content, on_part).await {
-                Err(Failure::Refused(reason)) if reason == UNKNOWN_KIND => {
-                    self.refused_parts = Some(Instant::now());
-                }
-                sent => {
-                    let end = sent.and_then(|()| encode(&transfer).map_err(Failure::local))?;
-                    return self.call(MESSAGE_END, end, false, timeout_after).await;
-                }
+        let transfer = parts::new_transfer();
+        let on_part = |_, remaining| {
+            if let Some(remaining) = remaining {
+                self.leader_contact.deliveries.record(self.to, remaining, Instant::now());
             }
-        }
-        self.call(APPEND, body, true, timeout_after).await
+        };
+        self.send_parts(MESSAGE_PART, transfer, Content::Message(&body), on_part).await?;
+        let end = encode(&transfer).map_err(Failure::local)?;
+        self.call(MESSAGE_END, end, false, time_for(body.len())).await
     }
 }
 
 type Appended = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 impl RaftNetworkV2<TypeConfig> for PeerClient {
-    type SnapshotData = SnapshotData;
+    type SnapshotData = StoredSnapshot;
 
     fn stream_append<'s, S>(
         &'s mut self,

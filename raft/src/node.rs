@@ -215,10 +215,10 @@ impl RaftNode {
                 network::FORWARD => (shared.forward)(from, body),
                 _ => Box::pin(handle(shared, from, group, kind, body)),
             };
-            if !matches!(kind, network::FORWARD | network::SNAPSHOT) {
+            if kind != network::FORWARD {
                 return answer;
             }
-            // These may take long.
+            // A forwarded request may take long.
             Box::pin(async move { outside.run(answer).await.unwrap_or_else(network::refuse) })
         });
         let s = &self.shared;

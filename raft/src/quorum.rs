@@ -30,7 +30,7 @@ pub struct QuorumContact {
     /// Set once the group runs.
     metrics: OnceLock<openraft::alias::WatchReceiverOf<TypeConfig, Metrics>>,
     last: Mutex<Option<Instant>>,
-    /// What the leader has reported. Empty if it runs an earlier version.
+    /// What the leader has reported.
     ready: Mutex<BTreeSet<NodeId>>,
     log_ends: Mutex<Option<LogEnds>>,
 }
@@ -120,13 +120,13 @@ impl QuorumContact {
         statement
     }
 
-    /// Takes what the leader has added to a heartbeat. Earlier versions add nothing, or only the
-    /// age. Without an age the heartbeat itself counts.
+    /// Takes what the leader has added to a heartbeat.
     pub fn receive(&self, statement: &[u8]) {
-        let voters = statement.get(4..).unwrap_or_default().chunks_exact(8);
+        let Some((age, voters)) = statement.split_first_chunk() else { return };
+        let voters = voters.chunks_exact(8);
         let number = |bytes: &[u8]| bytes.iter().fold(0, |n, byte| n << 8 | NodeId::from(*byte));
         *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = voters.map(number).collect();
-        let age = statement.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes));
+        let age = u32::from_be_bytes(*age);
         if age < u32::MAX {
             let at = Instant::now() - Duration::from_millis(age.into());
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);

@@ -18,14 +18,15 @@ mod copies;
 mod tests;
 
 use content::Writer;
-pub use content::{Pairs, SnapshotData, StoredSnapshot};
+pub use content::{Pairs, StoredSnapshot};
 pub use copies::Copies;
 
 /// Storage of the newest snapshot of one group.
 pub trait SnapshotFile: Send + Sync + 'static {
     /// Replaces the snapshot by the present state.
     fn write(&self, meta: &SnapshotMeta, pairs: Pairs) -> io::Result<()>;
-    /// Replaces the snapshot by one that has arrived in one message.
+    /// Replaces the snapshot by one with these encoded pairs.
+    #[cfg(test)]
     fn save(&self, meta: &SnapshotMeta, dump: &[u8]) -> io::Result<()>;
     /// Replaces the snapshot by one that has arrived as a file.
     fn adopt(&self, meta: &SnapshotMeta, snapshot: &StoredSnapshot) -> io::Result<()>;
@@ -125,6 +126,7 @@ impl<D: Disk + Sync> SnapshotFile for SnapshotDir<D> {
         })
     }
 
+    #[cfg(test)]
     fn save(&self, meta: &SnapshotMeta, dump: &[u8]) -> io::Result<()> {
         self.replace(meta, |file| {
             let mut writer = Writer::new(file, meta)?;

@@ -20,7 +20,7 @@ use crate::checkpoint::{
 };
 use crate::log_store::GroupLogStore;
 use crate::runtime::{Executor, Rt, background};
-use crate::snapshot::{Copies, SnapshotData, SnapshotFile};
+use crate::snapshot::{Copies, SnapshotFile, StoredSnapshot};
 use crate::types::{LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
 mod recovery;
@@ -193,13 +193,10 @@ impl StateMachineAdapter {
 
     /// Saves a received snapshot. Retries while the disk is full, because an error would stop the
     /// group.
-    async fn save_snapshot(&self, meta: &SnapshotMeta, data: &SnapshotData) -> io::Result<()> {
+    async fn save_snapshot(&self, meta: &SnapshotMeta, data: &StoredSnapshot) -> io::Result<()> {
         loop {
             let (file, meta, data) = (self.file.clone(), meta.clone(), data.clone());
-            let saved = Rt::spawn_blocking(move || match data {
-                SnapshotData::Stored(stored) => file.adopt(&meta, &stored),
-                SnapshotData::Whole(dump) => file.save(&meta, &dump.bytes),
-            });
+            let saved = Rt::spawn_blocking(move || file.adopt(&meta, &data));
             match saved.await? {
                 Err(e) if e.kind() == io::ErrorKind::StorageFull => {
                     Rt::sleep(FREE_SPACE_RETRY).await
@@ -264,7 +261,7 @@ impl StateMachineAdapter {
         Ok(FrozenState(self))
     }
 
-    async fn install(self, meta: SnapshotMeta, data: SnapshotData) -> io::Result<()> {
+    async fn install(self, meta: SnapshotMeta, data: StoredSnapshot) -> io::Result<()> {
         let mut checkpoint = self.checkpoint.lock().await;
         checkpoint.as_ref().ok_or_else(store_failed)?;
         let verified = Rt::spawn_blocking(move || data.verify_pairs().map(|()| data));
@@ -310,7 +307,7 @@ impl StateMachineAdapter {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
-    type SnapshotData = SnapshotData;
+    type SnapshotData = StoredSnapshot;
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -337,7 +334,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        data: SnapshotData,
+        data: StoredSnapshot,
     ) -> io::Result<()> {
         self.executor.run(self.clone().install(meta.clone(), data)).await?
     }
@@ -348,7 +345,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         let opened = Rt::spawn_blocking(move || file.open()).await??;
         Ok(opened.map(|(meta, mut stored)| {
             stored.copy = Some(self.copies.start(stored.length(), self.log.appended()));
-            Snapshot { meta, snapshot: SnapshotData::Stored(stored) }
+            Snapshot { meta, snapshot: stored }
         }))
     }
 }

@@ -13,7 +13,7 @@ use openraft::EntryPayload;
 use crate::api::{GroupNo, NodeId, StateMachine};
 use crate::checkpoint::{AppliedPosition, GroupCheckpoint};
 use crate::log_store::Removal;
-use crate::snapshot::{SnapshotData, SnapshotDir, SnapshotFile, StoredSnapshot};
+use crate::snapshot::{SnapshotDir, SnapshotFile, StoredSnapshot};
 use crate::types::{Entry, LogId, decode};
 
 /// One node's copy of a group.
@@ -83,7 +83,7 @@ impl StoredGroup {
         machine.attach_checkpoint(checkpoint.stored());
         if let Some(snapshot) = self.snapshot {
             snapshot.verify()?;
-            let data = SnapshotData::Stored(snapshot);
+            let data = snapshot;
             let pairs =
                 data.pairs().filter(|pair| !matches!(pair, Ok((key, _)) if !is_needed(key)));
             checkpoint.replace(AppliedPosition::default(), pairs)?;

@@ -1,7 +1,7 @@
 //! Errors of requests.
 
 use super::classic::ClassicCode;
-use crate::types::{encoding::since_level_2, ids::*};
+use crate::types::ids::*;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use thiserror::Error;
@@ -51,7 +51,7 @@ pub enum GroupError {
     #[error("the group has {blockers}: stop them, or wait")]
     NonEmptyGroup {
         members: u64,
-        #[serde(default, with = "since_level_2")]
+        #[serde(default)]
         blockers: Blockers,
     },
     #[error(
@@ -61,13 +61,13 @@ pub enum GroupError {
     GroupDraining {
         holds: u64,
         remaining_ms: u64,
-        #[serde(default, with = "since_level_2")]
+        #[serde(default)]
         removed: Blockers,
     },
     #[error("topic {topic} is subscribed to by {blockers}: stop them, or wait")]
     SubscribedToTopic {
         topic: TopicName,
-        #[serde(default, with = "since_level_2")]
+        #[serde(default)]
         blockers: Blockers,
     },
     #[error("unknown assignor {name}: use a configured one, such as uniform or range")]
@@ -174,8 +174,6 @@ impl Blockers {
 impl fmt::Display for Blockers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (members, sessions) = match self.count {
-            // Sent by a node of feature level 1.
-            0 => return f.write_str("members"),
             1 => ("1 member".into(), "session expires"),
             n => (format!("{n} members"), "sessions expire"),
         };

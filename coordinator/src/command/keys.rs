@@ -1,12 +1,7 @@
 //! Requests about the named keys of a group, and their responses.
 
 use super::{health::StallView, offsets::Commit};
-use crate::types::{
-    encoding::{is_zero, since_v0_4},
-    ids::*,
-    keys::Suspension,
-    state::OwnerState,
-};
+use crate::types::{encoding::is_zero, ids::*, keys::Suspension, state::OwnerState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,17 +22,17 @@ pub enum KeysCommand {
     FetchOffset {
         key: KeyName,
     },
-    /// The group must be empty, or the key suspended and free. From feature level 6 on.
+    /// The group must be empty, or the key suspended and free.
     DeleteOffset {
         key: KeyName,
     },
-    /// As `List`, for the keys that can be restored. From feature level 6 on.
+    /// As `List`, for the keys that can be restored.
     ListRemoved {
         prefix: String,
         first: KeyName,
         limit: u32,
     },
-    /// Deletes an empty group with its keys, unless some are held. From feature level 6 on.
+    /// Deletes an empty group with its keys, unless some are held.
     DeleteGroup,
 }
 
@@ -55,18 +50,18 @@ pub struct KeysChange {
     /// Only reports what would change.
     pub dry_run: bool,
     /// Keys that exist after the change. At most 1,000.
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub suspend: BTreeSet<KeyName>,
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub resume: BTreeSet<KeyName>,
     /// Why the keys are suspended.
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "String::is_empty")]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// When they were suspended, if a backup is restored.
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspended_at_ms: Option<u64>,
     /// Added keys get back what they had when they were removed.
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restores: bool,
 }
 
@@ -77,19 +72,19 @@ pub struct KeysChangeView {
     pub removed: NamedKeys,
     /// Existing keys that got another weight.
     pub reweighted: NamedKeys,
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "NamedKeys::is_empty")]
+    #[serde(default, skip_serializing_if = "NamedKeys::is_empty")]
     pub suspended: NamedKeys,
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "NamedKeys::is_empty")]
+    #[serde(default, skip_serializing_if = "NamedKeys::is_empty")]
     pub resumed: NamedKeys,
     /// The number of keys afterwards.
     pub count: u64,
     /// The removed keys can be restored.
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_removed: bool,
     /// The first of the added keys that were restored or, without `restores`, could have been.
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returned: Vec<RemovedKeyView>,
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub returned_count: u64,
 }
 
@@ -137,8 +132,8 @@ pub struct KeyView {
     pub address: Option<String>,
     pub token: Option<FencingToken>,
     pub offset: Option<i64>,
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall: Option<StallView>,
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspended: Option<Suspension>,
 }

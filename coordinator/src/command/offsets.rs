@@ -1,6 +1,6 @@
 //! Commits and reads of offsets.
 
-use crate::types::{encoding::since_v0_3, ids::*};
+use crate::types::ids::*;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use thiserror::Error;
@@ -86,6 +86,6 @@ pub struct OffsetView {
     /// The leader's wall clock at the commit, ms.
     pub committed_at_ms: u64,
     /// The name, if the partition is a key.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<KeyName>,
 }

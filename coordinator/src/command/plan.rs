@@ -1,7 +1,7 @@
 //! Plans: what would move if a group changed.
 
 use super::load::LoadMove;
-use crate::types::{encoding::since_v0_3, history::Moved, ids::*};
+use crate::types::{history::Moved, ids::*};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ pub struct PlanView {
     /// The limit on moves delays further moves until these are done.
     pub moves_left: bool,
     /// The moves by load among `moves`, and the best ones that do not pay yet.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub by_load: Vec<LoadMove>,
 }
 

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::types::{
     change_tickets::{ChangeTicket, TicketOrder},
-    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4, since_v0_9},
+    encoding::since_v0_9,
     ids::*,
     load::LoadReport,
     shared::Shared,
@@ -28,7 +28,7 @@ pub struct Request {
     /// acknowledged with its revision (`safety.md` 23). 0: any.
     pub min_meta_revision: u64,
     /// The authenticated principal of an administrator's request, which the history names.
-    #[serde(default, with = "since_level_2", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<String>,
     /// The request is refused unless the leader still has this ticket (`safety.md` 50).
     #[serde(default, with = "since_v0_9", skip_serializing_if = "Option::is_none")]
@@ -87,10 +87,10 @@ pub enum Command {
     History {
         since: u64,
         /// Records that do not name this key may come without their lists.
-        #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<KeyName>,
-        /// The last revision. Nodes before version 0.5 ignore it.
-        #[serde(default, with = "since_level_2", skip_serializing_if = "Option::is_none")]
+        /// The last revision.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
         until: Option<u64>,
     },
     /// Starts a rebalance now, without waiting for the assignment interval.
@@ -109,7 +109,7 @@ pub enum Command {
     Load {
         per_member: Option<f64>,
         /// Lists this key instead of the largest partitions.
-        #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<KeyName>,
     },
     /// An administrator states that this process has exited, which frees its partitions and holds
@@ -200,7 +200,7 @@ pub struct Heartbeat {
     pub predecessor_dead: bool,
     /// The first half of an incarnation identifies a principal. `predecessor_dead` then covers only
     /// processes of the sender's own principal.
-    #[serde(default, with = "since_level_2")]
+    #[serde(default)]
     pub authenticated: bool,
     pub instance_id: Option<InstanceId>,
     pub rack: Option<String>,
@@ -220,37 +220,37 @@ pub struct Heartbeat {
     /// How long the response may wait for a change (a long poll), ms. 0: respond at once.
     pub wait_ms: u64,
     /// Where the member joins from. Only joins state it.
-    #[serde(default, with = "since_level_2")]
+    #[serde(default)]
     pub client: ClientInfo,
     /// The process stops a taken partition at its last deadline (`safety.md` 14).
-    #[serde(default, with = "since_v0_2", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub obeys_taken: bool,
     /// The process stops, and can still work for this time, ms. At most an hour.
-    #[serde(default, with = "since_v0_2", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaving_ms: Option<u64>,
     /// Partitions that the process cannot work on, with the reasons.
-    #[serde(default, with = "since_v0_2", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub give_up: BTreeMap<Partition, String>,
     /// The member joins for a singleton job: the group gets its name as its only key.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub singleton: bool,
     /// Only joins state it.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "Profile::is_default")]
+    #[serde(default, skip_serializing_if = "Profile::is_default")]
     pub profile: Profile,
     /// The process stops, but keeps each partition until its next owner is prepared.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hands_over: bool,
     /// The preparations that have ended.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub prepared: BTreeMap<Partition, PreparationReport>,
     /// Set if a node tells the leader when the client aborts this long poll.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub poll: Option<PollId>,
     /// The leader keeps it in memory. It changes nothing of the member.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<Shared<LoadReport>>,
     /// All partitions that the member is not working on. The leader keeps them in memory.
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalled: Vec<StallReport>,
 }
 
@@ -323,10 +323,10 @@ pub struct ConsumerHeartbeat {
     pub client: ClientInfo,
     /// Set only while a Streams command travels between nodes, see `wire`.
     #[doc(hidden)]
-    #[serde(default, with = "since_v0_2", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub streams: Option<Box<StreamsPart>>,
     /// The last response to the member may be lost, so this one repeats its assignment.
-    #[serde(default, with = "since_v0_2", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_after_loss: bool,
     /// As a long poll, it does not end because other members leave. Long polls are not forwarded.
     #[serde(skip)]

@@ -14,7 +14,7 @@ use super::{
 use crate::types::{
     change_tickets::ChangeTicket,
     classic::ClassicGroup,
-    encoding::{is_zero, since_level_2, since_v0_2, since_v0_3, since_v0_4, since_v0_6},
+    encoding::is_zero,
     history::HistoryRecord,
     ids::*,
     shared::Shared,
@@ -73,7 +73,7 @@ pub enum Response {
     Keys(Vec<KeyView>),
     Load(Box<LoadView>),
     RemovedKeys(Vec<RemovedKeyView>),
-    /// As `History`, but older records that were requested may be gone. From feature level 7 on.
+    /// As `History`, but older records that were requested may be gone.
     TruncatedHistory(Vec<HistoryRecord>),
     TicketIssued(ChangeTicket),
     #[serde(skip)]
@@ -105,24 +105,23 @@ pub struct HeartbeatView {
     /// The longest time that this response may have waited as a long poll, ms.
     pub waited_at_most_ms: u64,
     /// What the heartbeat did not achieve, although it was accepted.
-    #[serde(default, with = "since_level_2")]
+    #[serde(default)]
     pub notices: Vec<Notice>,
     /// The leader records what members state about their partitions.
-    #[serde(default, with = "since_v0_2", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_statements: bool,
     /// The names of the keys in `assignment` and `upcoming`, by number.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<i32, KeyName>,
     /// All partitions that the member is asked to prepare, if `assignment` is set.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub upcoming: BTreeMap<Partition, UpcomingView>,
     /// The group is balanced by load, so the member should report it.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_load: bool,
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_stalled: bool,
-    /// Not a [`Notice`], because older nodes reject an unknown variant.
-    #[serde(default, with = "since_v0_6", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub withheld: Option<Withheld>,
 }
 
@@ -206,7 +205,7 @@ pub struct ConsumerView {
     /// All assigned partitions. None if unchanged.
     pub assignment: Option<PartitionsById>,
     /// Set for members of streams groups.
-    #[serde(default, with = "since_v0_2", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub streams: Option<Box<StreamsView>>,
 }
 
@@ -242,24 +241,24 @@ pub struct GroupView {
     /// The state of a classic group.
     pub classic: Option<Box<ClassicGroup>>,
     /// The remaining session of each member of a classic group, ms.
-    #[serde(default, with = "since_level_2")]
+    #[serde(default)]
     pub classic_sessions: BTreeMap<MemberId, u64>,
     /// Subscribed topics that do not exist.
-    #[serde(default, with = "since_level_2")]
+    #[serde(default)]
     pub missing_topics: BTreeSet<TopicName>,
     /// The remaining time of the pause, ms.
-    #[serde(default, with = "since_level_2")]
+    #[serde(default)]
     pub paused_for_ms: Option<u64>,
     /// The group of a Kafka Streams application: its partitions are tasks.
-    #[serde(default, with = "since_v0_2", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_streams: bool,
     /// The names of the keys by number, including removed keys that still have an owner.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<i32, KeyName>,
     /// The number of partitions that no member has room for.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub unplaced: u64,
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "HealthView::is_empty")]
+    #[serde(default, skip_serializing_if = "HealthView::is_empty")]
     pub health: HealthView,
 }
 
@@ -274,13 +273,13 @@ pub struct MemberView {
     pub pending_revocation: BTreeSet<Partition>,
     pub target: BTreeSet<Partition>,
     pub session_remaining_ms: u64,
-    #[serde(default, with = "since_level_2")]
+    #[serde(default)]
     pub subscribed: Shared<BTreeSet<TopicName>>,
-    #[serde(default, with = "since_level_2")]
+    #[serde(default)]
     pub regex: Option<String>,
-    #[serde(default, with = "since_level_2")]
+    #[serde(default)]
     pub details: MemberDetails,
-    #[serde(default, with = "since_level_2")]
+    #[serde(default)]
     pub draining: bool,
 }
 
@@ -301,14 +300,14 @@ pub struct MemberDetails {
     #[serde(default)]
     pub session_ms: u64,
     /// The standby tasks of a member of a Kafka Streams application.
-    #[serde(default, with = "since_v0_2", skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub standby: BTreeSet<Partition>,
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "Profile::is_default")]
+    #[serde(default, skip_serializing_if = "Profile::is_default")]
     pub profile: Profile,
     /// The process stops, but keeps each partition until its next owner is prepared.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hands_over: bool,
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upcoming: Vec<PreparationView>,
 }
 
@@ -317,7 +316,7 @@ pub struct HoldView {
     pub partition: Partition,
     pub member: MemberId,
     pub remaining_ms: u64,
-    #[serde(default, with = "since_v0_6", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<Incarnation>,
 }
 
@@ -328,7 +327,7 @@ pub struct StuckView {
     pub since_ms: u64,
     pub at_most_ms: u64,
     /// What the group waits for, as a sentence.
-    #[serde(default, with = "since_level_2")]
+    #[serde(default)]
     pub reason: String,
 }
 

@@ -153,7 +153,6 @@ impl Inner {
         }
         let status = group.status();
         let is_level_with = |peer: &PeerStatus| {
-            // Earlier versions do not report how far they are.
             status.last_applied
                 >= peer.status.hosted_shards.get(&raft_group).map_or(0, |r| r.applied)
         };

@@ -20,7 +20,7 @@ pub struct NodeFacts {
     pub is_disk_full: bool,
     /// The groups in which a quorum has other data than this node (`safety.md` 26).
     pub outvoted: BTreeSet<RaftGroup>,
-    /// None if the node is dead, or runs a version before 0.7.
+    /// None if the node is dead.
     pub vitals: Option<Vitals>,
 }
 

@@ -1,9 +1,6 @@
 //! Offsets as the upstream reports them, and the lag that follows from them.
 
-use baton_coordinator::types::{
-    encoding::since_v0_4,
-    ids::{GroupId, MemberId, Millis, TopicName},
-};
+use baton_coordinator::types::ids::{GroupId, MemberId, Millis, TopicName};
 use baton_raft::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -115,7 +112,7 @@ pub struct GroupLag {
     /// Why the last read failed. `topics` is stale then.
     pub problem: Option<String>,
     /// Topics that the members no longer read. Their lag only grows, so the total omits them.
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_topics: BTreeSet<TopicName>,
 }
 

@@ -57,15 +57,12 @@ pub enum PeerRequest {
     HasLeft {
         shard: u16,
     },
-    /// A message for the receiver's Kafka gateway. From feature level 5 on.
+    /// A message for the receiver's Kafka gateway.
     Gateway(Vec<u8>),
-    /// The receiver accepts leaderships again. Versions before 0.3 answer that they cannot read it.
+    /// The receiver accepts leaderships again.
     CancelDrain,
-    /// Only for nodes that support feature level 5.
     Lag(LagQuery),
-    /// Only for nodes that support feature level 5.
     Routes(RoutesQuery),
-    /// From feature level 5 on.
     PollAborted(AbortedPoll),
     /// Asks for a ticket for `MetaWithTicket`. Both from feature level 10 on.
     MetaTicket(TicketOrder),
@@ -127,7 +124,7 @@ pub fn encode_status<T: Serialize>(message: &T, status: &NodeStatus) -> Vec<u8> 
     bytes
 }
 
-/// Adds to a status what follows its message in `bytes`. Earlier versions send less.
+/// Adds to a status what follows its message in `bytes`.
 pub fn read_rest<T: Serialize>(status: &mut NodeStatus, message: &T, bytes: &[u8]) {
     let length = encode(FeatureLevel::OLDEST, message).len();
     if let Some((level, rest)) = bytes.get(length..).and_then(|rest| rest.split_first_chunk::<2>())

@@ -10,10 +10,7 @@ use crate::{
 use baton_coordinator::{
     command::{GroupState, HistoryRecord},
     routes::Selection,
-    types::{
-        encoding::{since_v0_3, since_v0_4, since_v0_6},
-        ids::{GroupId, KeyName, Millis, TopicName},
-    },
+    types::ids::{GroupId, KeyName, Millis, TopicName},
 };
 use serde::{Deserialize, Serialize};
 
@@ -45,12 +42,12 @@ pub struct GroupInfo {
     /// Why the group needs attention, and for how many ms, if that is known.
     pub problem: Option<(String, Option<Millis>)>,
     /// The problem is that the group's shard has no quorum.
-    #[serde(default, with = "since_v0_3", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_quorum: bool,
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_keys: bool,
-    /// The group's part of the state budget. Other nodes report it from feature level 8 on.
-    #[serde(default, with = "since_v0_6", skip_serializing_if = "Option::is_none")]
+    /// The group's part of the state budget.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_bytes: Option<u64>,
 }
 
@@ -77,14 +74,18 @@ pub enum Event {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ShardQuery {
     /// Asks for all groups, or for one.
-    Groups { group: Option<GroupId>, only_problems: bool },
+    Groups {
+        group: Option<GroupId>,
+        only_problems: bool,
+    },
     /// Asks for the events after a position, or only for the present position.
-    Events { after: Option<Position>, group: Option<GroupId> },
-    /// From feature level 6 on.
+    Events {
+        after: Option<Position>,
+        group: Option<GroupId>,
+    },
     Keys(KeySearch),
-    /// From feature level 8 on.
     Page(GroupPage),
-    /// Asks for the estimated size of a read. From feature level 8 on.
+    /// Asks for the estimated size of a read.
     Size(GroupId, GroupRead),
 }
 
@@ -161,7 +162,7 @@ pub struct RoutesQuery {
     /// How long to wait for a change after `since`.
     pub wait_ms: Millis,
     /// Routes that would count towards the read budget are not returned.
-    #[serde(default, with = "since_v0_6", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_if_small: bool,
 }
 

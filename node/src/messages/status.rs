@@ -9,7 +9,7 @@ use baton_coordinator::{
     command::Stalls,
     decide::Silence,
     types::{
-        encoding::{FeatureLevel, since_v0_2},
+        encoding::FeatureLevel,
         ids::{GroupId, Millis, Term, TopicName},
     },
 };
@@ -41,7 +41,7 @@ pub struct NodeStatus {
     /// configuration.
     pub peers: Vec<NodeId>,
     /// The newest feature level that the node supports. Not part of the encoded status: it follows
-    /// the message, where nodes of feature level 1 ignore it.
+    /// the message.
     #[serde(skip)]
     pub newest_level: FeatureLevel,
     /// The shards that the node hosts, by Raft group. Follows the newest level.
@@ -52,7 +52,7 @@ pub struct NodeStatus {
     pub details: NodeDetails,
 }
 
-/// What a node reports in addition. Nodes of earlier versions report none of it, and ignore it.
+/// What a node reports in addition.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeDetails {
@@ -80,13 +80,11 @@ pub struct NodeDetails {
     /// attention. Only the leader knows them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub stalled_groups: BTreeMap<GroupId, Stalls>,
-    /// The Raft groups that the node hosts, from feature level 7.
+    /// The Raft groups that the node hosts.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checksums: BTreeMap<RaftGroup, ChecksumReport>,
-    /// None before version 0.7.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vitals: Option<Box<Vitals>>,
-    /// None before version 0.8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hosting: Option<Box<Hosting>>,
     /// The new addresses that the node has seen in use, until the meta group stores them.
@@ -110,8 +108,7 @@ pub struct Hosting {
     pub silent_peers: Nodes,
 }
 
-/// What a node has measured of its disk, its links and its work. Version 0.7 reports only the first
-/// three fields.
+/// What a node has measured of its disk, its links and its work.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Vitals {
@@ -187,13 +184,12 @@ pub struct ShardReport {
     pub members: Nodes,
     /// No change of the members is in progress.
     pub settled: bool,
-    /// The voters that answer the leader and have nearly all its entries. None if the leader does not
-    /// say, because it runs an earlier version.
-    #[serde(default, with = "since_v0_2", skip_serializing_if = "Option::is_none")]
+    /// The voters that answer the leader and have nearly all its entries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<Nodes>,
 }
 
-/// Each field is None until the node has reported it. Versions before 0.3 report nothing.
+/// Each field is None until the node has reported it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeProfile {

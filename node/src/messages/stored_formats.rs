@@ -24,8 +24,39 @@ use std::collections::BTreeMap;
 
 #[test]
 fn messages_between_nodes_have_their_pinned_bytes() {
-    for level in (FeatureLevel::OLDEST.0..=FeatureLevel::NEWEST.0).map(FeatureLevel) {
+    for level in (FeatureLevel::OLDEST_SERVED.0..=FeatureLevel::NEWEST.0).map(FeatureLevel) {
         check(level);
+    }
+}
+
+/// A status always has level 1, and so does the registration of a node that runs 0.8.
+#[test]
+fn messages_of_level_1_have_their_pinned_bytes() {
+    let level = FeatureLevel::OLDEST;
+    let register = MetaCommand::RegisterDirectory { node: 1, directory: 2 };
+    let requests = [PeerRequest::Ping(status()), PeerRequest::Meta(register)];
+    let responses = [
+        PeerResponse::Pong(status()),
+        PeerResponse::Meta(Ok(5)),
+        PeerResponse::Meta(Err(MetaError::OtherDirectory { node: 1 })),
+        PeerResponse::NotExecuted("why".into()),
+    ];
+    let mut formats = Formats::default();
+    formats.values("PeerRequest", &requests, |v| encode(level, v), |b| decode(b).unwrap().1);
+    formats.values("PeerResponse", &responses, |v| encode(level, v), |b| decode(b).unwrap().1);
+    formats.check(format!("{}/tests/formats/level-1.txt", env!("CARGO_MANIFEST_DIR")));
+}
+
+fn status() -> NodeStatus {
+    NodeStatus {
+        http: "a:1".into(),
+        phase: Phase::Member,
+        draining: true,
+        shards: 2,
+        peers: vec![1, 3],
+        newest_level: FeatureLevel::OLDEST,
+        hosted_shards: BTreeMap::new(),
+        details: NodeDetails::default(),
     }
 }
 
@@ -66,16 +97,6 @@ fn check(level: FeatureLevel) {
         PeerRequest,
         ShardReport
     );
-    let status = || NodeStatus {
-        http: "a:1".into(),
-        phase: Phase::Member,
-        draining: true,
-        shards: 2,
-        peers: vec![1, 3],
-        newest_level: FeatureLevel::OLDEST,
-        hosted_shards: BTreeMap::new(),
-        details: NodeDetails::default(),
-    };
     let responses = [
         PeerResponse::Pong(status()),
         PeerResponse::Done(Ok(Response::Left)),

@@ -149,7 +149,7 @@ impl GroupHandle {
     }
 
     /// The voters that answer the leader and have nearly all its entries, so that the group can go on
-    /// with them. None if the leader is not known or runs an earlier version.
+    /// with them. None if the leader is not known.
     pub fn ready_voters(&self) -> Option<BTreeSet<NodeId>> {
         self.shared.leader_contact.quorum.ready_voters()
     }

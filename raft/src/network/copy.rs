@@ -9,12 +9,11 @@ use openraft::raft::SnapshotResponse;
 use tokio::time::Instant;
 
 use super::parts::{Content, Part};
-use super::{Failure, PeerClient, SNAPSHOT, SNAPSHOT_END, SNAPSHOT_PART, UNKNOWN_KIND};
+use super::{Failure, PeerClient, SNAPSHOT_END, SNAPSHOT_PART};
 use crate::api::{GroupNo, NodeId};
-use crate::peer::MAX_BODY;
 use crate::runtime::Rt;
-use crate::snapshot::{SnapshotData, StoredSnapshot};
-use crate::types::{Payload, Snapshot, TypeConfig, Vote, encode};
+use crate::snapshot::StoredSnapshot;
+use crate::types::{Snapshot, TypeConfig, Vote, encode};
 
 /// Time without progress after which a copy ends.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -22,8 +21,6 @@ const RETRY: Duration = Duration::from_millis(500);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// Limit for the installation, which has no progress to observe. A lost connection ends it earlier.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
-/// Time for a snapshot in one message, besides a second for each MB.
-const WHOLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Reports how a copy advances.
 struct Progress {
@@ -78,18 +75,11 @@ impl PeerClient {
         vote: Vote,
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let stored = match &snapshot.snapshot {
-            SnapshotData::Stored(stored) => stored.clone(),
-            SnapshotData::Whole(_) => return self.send_whole(vote, snapshot).await,
-        };
+        let stored = snapshot.snapshot;
         // Finds out whether the peer is there, before anything is read from the disk.
         let question = Part { transfer: stored.id(), length: stored.length(), offset: 0 };
-        match self.send_part(SNAPSHOT_PART, question, &[]).await {
-            Ok(_) => {}
-            Err(Failure::Refused(reason)) if reason == UNKNOWN_KIND => {
-                return self.send_whole(vote, snapshot).await;
-            }
-            Err(failure) => return Err(self.interrupted(&failure, 0)),
+        if let Err(failure) = self.send_part(SNAPSHOT_PART, question, &[]).await {
+            return Err(self.interrupted(&failure, 0));
         }
         let mut progress = Progress::start(self.group, self.to, stored.length());
         progress.touch(&stored);
@@ -164,35 +154,5 @@ impl PeerClient {
                 () = Rt::sleep(RETRY) => {}
             }
         }
-    }
-
-    /// Sends a snapshot in one message, for nodes of earlier versions.
-    async fn send_whole(
-        &mut self,
-        vote: Vote,
-        snapshot: Snapshot,
-    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let Snapshot { meta, snapshot } = snapshot;
-        // Copying and encoding take long.
-        let body = Rt::spawn_blocking(move || {
-            let dump = match &snapshot {
-                SnapshotData::Stored(stored) => Payload::new(stored.dump()?.into()),
-                SnapshotData::Whole(dump) => dump.clone(),
-            };
-            encode(&(vote, meta, dump))
-        });
-        let body = body.await.flatten().map_err(unreachable)?;
-        let (mib, timeout) =
-            (mib(body.len() as u64), WHOLE_TIMEOUT + Duration::from_micros(body.len() as u64));
-        let advice = match body.len() > MAX_BODY {
-            true => "; start the new version on this node, which takes it in parts",
-            false => "",
-        };
-        let sent = self.call(SNAPSHOT, body, true, timeout).await;
-        sent.map_err(|failure| {
-            let (group, node) = (self.group, self.to);
-            tracing::warn!(group, node, mib, "cannot copy a group's state: {failure}{advice}");
-            unreachable(io::Error::other(failure.to_string()))
-        })
     }
 }

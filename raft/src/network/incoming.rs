@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::parts::{Part, Received};
 use super::replica::Replica;
 use crate::runtime::{Rt, blocking};
-use crate::snapshot::{SnapshotData, SnapshotFile, StoredSnapshot};
+use crate::snapshot::{SnapshotFile, StoredSnapshot};
 use crate::types::{Raft, Snapshot, TypeConfig, Vote};
 
 /// Limit for a message with log entries, as for whole messages.
@@ -205,7 +205,7 @@ impl Incoming {
             lock(&*arrival.file).sync_data()?;
             let (meta, stored) = StoredSnapshot::open(arrival.file)?;
             stored.verify()?;
-            Ok::<_, io::Error>(Snapshot { meta, snapshot: SnapshotData::Stored(stored) })
+            Ok::<_, io::Error>(Snapshot { meta, snapshot: stored })
         });
         let snapshot = opened.await??;
         lock(&self.transfers).installed = Some(transfer);

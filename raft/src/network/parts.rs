@@ -59,7 +59,6 @@ pub struct Received {
 struct Pace {
     /// The limit for the bytes in flight.
     window: usize,
-    parts_per_window: usize,
     /// The fastest reply of this transfer. The rest of a longer time is spent in a queue.
     round_trip: Duration,
     /// The best rate of the last parts in bytes per second. Single parts may be late because a
@@ -69,12 +68,12 @@ struct Pace {
 
 impl Pace {
     fn new(round_trip: Duration) -> Pace {
-        Pace { window: MAX_WHOLE, parts_per_window: PARTS_PER_WINDOW, round_trip, rate: 0.0 }
+        Pace { window: MAX_WHOLE, round_trip, rate: 0.0 }
     }
 
     /// The size of the next part. None if the window has no room for it.
     fn next_size(&self, in_flight: usize) -> Option<usize> {
-        let size = (self.window / self.parts_per_window).max(MIN_PART);
+        let size = (self.window / PARTS_PER_WINDOW).max(MIN_PART);
         (in_flight + size <= self.window).then_some(size)
     }
 
@@ -162,8 +161,8 @@ impl PeerClient {
             let (until, took) = reply?;
             pace.record(in_flight, took);
             if until != end {
-                // Versions before 0.8 store parts of a snapshot in any order, and skip early ones.
-                (replies, part.offset, pace.parts_per_window) = (FuturesOrdered::new(), until, 1);
+                // The receiver has more or less than this node has sent, so continue from there.
+                (replies, part.offset) = (FuturesOrdered::new(), until);
             }
             confirmed = until;
             on_part(confirmed, pace.time_for(part.length.saturating_sub(confirmed)));

@@ -13,13 +13,12 @@ use super::parts::{Part, Received};
 use super::replica::Replica;
 use super::wire::{AppendResponse, VoteRequest};
 use super::{
-    APPEND, COMPARE_LOG, LOST_ENTRY, MESSAGE_END, MESSAGE_PART, PRE_VOTE, PROBE_PART, SNAPSHOT,
-    SNAPSHOT_END, SNAPSHOT_PART, TRANSFER, UNKNOWN_KIND, VOTE,
+    APPEND, COMPARE_LOG, LOST_ENTRY, MESSAGE_END, MESSAGE_PART, PRE_VOTE, PROBE_PART, SNAPSHOT_END,
+    SNAPSHOT_PART, TRANSFER, VOTE,
 };
 use crate::api::GroupNo;
 use crate::log_writer::LogHealth;
-use crate::snapshot::SnapshotData;
-use crate::types::{Payload, Raft, Snapshot, SnapshotMeta, TypeConfig, Vote, decode, encode};
+use crate::types::{Raft, TypeConfig, Vote, decode, encode};
 
 const DISK_FULL: &str = "the disk is full";
 
@@ -48,7 +47,7 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
         VOTE => handle_vote(replica, request!()).await,
         PRE_VOTE => handle_pre_vote(replica, request!()).await,
         TRANSFER => reply(raft.handle_transfer_leader(request!()).await),
-        SNAPSHOT_PART | SNAPSHOT | SNAPSHOT_END if health.has_full_disk() => refuse(DISK_FULL),
+        SNAPSHOT_PART | SNAPSHOT_END if health.has_full_disk() => refuse(DISK_FULL),
         MESSAGE_PART => {
             let part: Part = request!();
             // Saves the transfer if `append` would refuse any entry.
@@ -72,11 +71,6 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
             }
             reply(raft.extension::<Incoming>().add_to_snapshot(raft, part, bytes).await)
         }
-        SNAPSHOT => {
-            let (vote, meta, dump): (Vote, SnapshotMeta, Payload) = request!();
-            let snapshot = Snapshot { meta, snapshot: SnapshotData::Whole(dump) };
-            installed(raft, group, vote, replica.install(vote, snapshot)).await
-        }
         SNAPSHOT_END => {
             let (vote, transfer): (Vote, u128) = request!();
             let incoming = raft.extension::<Incoming>();
@@ -89,7 +83,7 @@ pub async fn handle(replica: &Replica, kind: u8, body: &[u8], health: &LogHealth
         COMPARE_LOG => {
             reply(Ok::<_, String>(replica.store.first_excluded(*raft.node_id(), request!())))
         }
-        _ => refuse(UNKNOWN_KIND),
+        _ => refuse("unknown message kind"),
     }
 }
 

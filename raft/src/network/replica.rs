@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
 
-use super::{APPEND_TIMEOUT, COMPARE_LOG, UNKNOWN_KIND};
+use super::{APPEND_TIMEOUT, COMPARE_LOG};
 use crate::api::{GroupNo, NodeId};
 use crate::election::LeaderContact;
 use crate::group::GroupHandle;
@@ -121,7 +121,7 @@ impl Replica {
                 Some(Err(self.report_divergence(leader, &evidence)))
             }
             Ok(None) => Some(Ok(())),
-            Err(reason) => (reason == UNKNOWN_KIND).then_some(Ok(())),
+            Err(_) => None,
         }
     }
 

@@ -183,10 +183,16 @@ impl Follower {
 }
 
 impl Follower {
-    /// Sends an empty snapshot in one message. Returns the vote of the reply.
-    fn install(&self, vote: Vote, last: u64) -> tokio::task::JoinHandle<Result<Vote, String>> {
+    /// Sends a small snapshot, and starts its installation. Returns the vote of the reply.
+    async fn install(
+        &self,
+        vote: Vote,
+        last: u64,
+    ) -> tokio::task::JoinHandle<Result<Vote, String>> {
         type Response = openraft::raft::SnapshotResponse<TypeConfig>;
-        let reply = self.send::<Response>(SNAPSHOT, &(vote, meta(last), Payload::new([].into())));
+        let file = SentFile::new(self, last, 0);
+        file.part(0, &file.bytes).await;
+        let reply = self.send::<Response>(SNAPSHOT_END, &(vote, file.transfer));
         tokio::spawn(async { reply.await.unwrap().map(|response| response.vote) })
     }
 }
@@ -207,7 +213,7 @@ fn snapshot(index: u64, size: usize) -> Snapshot {
     let file = SnapshotDir::new(SimDisk::new(), GROUP);
     file.write(&meta(index), &|each| each(b"key", &vec![7; size])).unwrap();
     let (meta, stored) = file.open().unwrap().unwrap();
-    Snapshot { meta, snapshot: SnapshotData::Stored(stored) }
+    Snapshot { meta, snapshot: stored }
 }
 
 async fn within<T>(what: &str, result: impl Future<Output = T>) -> T {
@@ -248,7 +254,7 @@ async fn second_snapshot_waits_for_the_first() {
         group.raft().with_raft_state(|state| state.snapshot_meta.last_log_id).await.unwrap()
     };
     follower.machine.gate.set_closed(true);
-    let first = follower.install(vote(), 25);
+    let first = follower.install(vote(), 25).await;
     eventually_async("the first snapshot is taken", async || handled().await == Some(id(25))).await;
     let next = Vote::new_committed(2, 3);
     let mut replies = vec![follower.append(26..41, None)];
@@ -257,7 +263,7 @@ async fn second_snapshot_waits_for_the_first() {
         replies.push(follower.append_as(next, previous..previous, None));
         handled().await;
     }
-    let second = follower.install(next, 50);
+    let second = within("the second file", follower.install(next, 50)).await;
     handled().await;
     follower.machine.gate.set_closed(false);
     // The first leader learns of the second one.
@@ -277,7 +283,7 @@ async fn second_snapshot_waits_for_the_first() {
 async fn snapshot_of_known_entries_keeps_the_later_ones() {
     let follower = Follower::start().await;
     within("entries", follower.append(0..20, None)).await.unwrap().unwrap();
-    assert_eq!(within("a snapshot", follower.install(vote(), 5)).await.unwrap(), Ok(vote()));
+    assert_eq!(within("a snapshot", follower.install(vote(), 5).await).await.unwrap(), Ok(vote()));
     let group = follower.node.group(GROUP).unwrap();
     eventually_async("the entries are applied", async || group.status().last_applied >= 6).await;
     let reply = within("a heartbeat", follower.append(20..20, Some(19))).await.unwrap();
@@ -296,7 +302,7 @@ struct SentFile<'a> {
 
 impl SentFile<'_> {
     fn new(follower: &Follower, last: u64, size: usize) -> SentFile<'_> {
-        let SnapshotData::Stored(stored) = snapshot(last, size).snapshot else { unreachable!() };
+        let stored = snapshot(last, size).snapshot;
         let bytes = stored.read(0, usize::MAX).unwrap();
         SentFile { follower, transfer: stored.id(), bytes }
     }
@@ -360,7 +366,7 @@ async fn snapshot_of_a_former_leader_does_not_count_as_installed() {
 }
 
 /// A client of the leader, and the kinds of message that the follower gets.
-async fn connect(follower: &Arc<Follower>, refused: u8) -> (PeerClient, Arc<Mutex<Vec<u8>>>) {
+async fn connect(follower: &Arc<Follower>) -> (PeerClient, Arc<Mutex<Vec<u8>>>) {
     let own = |node| {
         let (wal, _) = Wal::open(SimDisk::new(), WalOptions::new(64 << 10, [7; 24])).unwrap();
         let writer = LogWriter::start(wal, 4, Arc::default()).unwrap();
@@ -373,8 +379,7 @@ async fn connect(follower: &Arc<Follower>, refused: u8) -> (PeerClient, Arc<Mute
     let (seen, to) = (kinds.clone(), follower.clone());
     let handler: Handler = Arc::new(move |_, _, kind, body| {
         seen.lock().unwrap().push(kind);
-        let reply = to.handle(kind, body);
-        Box::pin(async move { if kind >= refused { refuse(UNKNOWN_KIND) } else { reply.await } })
+        Box::pin(to.handle(kind, body))
     });
     tokio::spawn(peer::serve(listener, own(1), handler, Arc::default()));
     let peers = Peers::new(own(LEADER), BTreeMap::new(), Executor::current());
@@ -384,42 +389,33 @@ async fn connect(follower: &Arc<Follower>, refused: u8) -> (PeerClient, Arc<Mute
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn peers_of_earlier_versions_get_whole_messages() {
-    for (refused, snapshot_kinds, entry_kinds) in [
-        (u8::MAX, &[SNAPSHOT_PART, SNAPSHOT_END][..], &[MESSAGE_PART, MESSAGE_END][..]),
-        (MESSAGE_PART, &[SNAPSHOT_PART, SNAPSHOT], &[MESSAGE_PART, APPEND]),
-    ] {
-        let follower = Arc::new(Follower::start().await);
-        let (mut client, kinds) = connect(&follower, refused).await;
-        let option = RPCOption::new(PATIENCE);
-        let copied = client.full_snapshot(
-            vote(),
-            snapshot(5, 3 << 20),
-            std::future::pending(),
-            option.clone(),
-        );
-        assert_eq!(within("a snapshot", copied).await.unwrap().vote, vote());
-        assert_eq!(*follower.machine.loaded.lock().unwrap(), Some(3 << 20));
-        let took = |kinds: &Mutex<Vec<u8>>| {
-            let mut kinds = std::mem::take(&mut *kinds.lock().unwrap());
-            kinds.dedup();
-            kinds
-        };
-        assert_eq!(took(&kinds), snapshot_kinds);
-        let entries = AppendEntriesRequest::<TypeConfig> {
-            vote: vote(),
-            prev_log_id: Some(id(5)),
-            entries: vec![Entry {
-                log_id: id(6),
-                payload: EntryPayload::Normal(Payload::new(vec![7; 2 << 20].into())),
-            }],
-            leader_commit: None,
-        };
-        let appended = within("entries", client.append_entries(entries, option)).await;
-        assert_eq!(appended.unwrap(), Ok(Some(id(6))));
-        assert_eq!(took(&kinds), entry_kinds);
-        follower.node.shutdown().await;
-    }
+async fn snapshots_and_large_entries_travel_in_parts() {
+    let follower = Arc::new(Follower::start().await);
+    let (mut client, kinds) = connect(&follower).await;
+    let option = RPCOption::new(PATIENCE);
+    let copied =
+        client.full_snapshot(vote(), snapshot(5, 3 << 20), std::future::pending(), option.clone());
+    assert_eq!(within("a snapshot", copied).await.unwrap().vote, vote());
+    assert_eq!(*follower.machine.loaded.lock().unwrap(), Some(3 << 20));
+    let took = |kinds: &Mutex<Vec<u8>>| {
+        let mut kinds = std::mem::take(&mut *kinds.lock().unwrap());
+        kinds.dedup();
+        kinds
+    };
+    assert_eq!(took(&kinds), [SNAPSHOT_PART, SNAPSHOT_END]);
+    let entries = AppendEntriesRequest::<TypeConfig> {
+        vote: vote(),
+        prev_log_id: Some(id(5)),
+        entries: vec![Entry {
+            log_id: id(6),
+            payload: EntryPayload::Normal(Payload::new(vec![7; 2 << 20].into())),
+        }],
+        leader_commit: None,
+    };
+    let appended = within("entries", client.append_entries(entries, option)).await;
+    assert_eq!(appended.unwrap(), Ok(Some(id(6))));
+    assert_eq!(took(&kinds), [MESSAGE_PART, MESSAGE_END]);
+    follower.node.shutdown().await;
 }
 
 #[test]
@@ -441,9 +437,4 @@ fn append_response_refers_to_its_request() {
     ] {
         assert_eq!(response.into_openraft(&request(previous.map(id), entries)).ok(), expected);
     }
-}
-
-#[test]
-fn refusal_of_an_unknown_kind_keeps_the_wording_that_every_version_compares() {
-    assert_eq!(UNKNOWN_KIND, "unknown message kind");
 }

@@ -18,8 +18,7 @@ use tokio::time::Instant;
 use crate::api::NodeId;
 use crate::types::{decode, encode};
 
-/// The first byte of a reply to an announcement. Earlier versions reply with a refusal, which starts
-/// with the byte 1.
+/// The first byte of a reply to an announcement.
 const REPLY: u8 = 2;
 /// An answer is recent for this long. Nodes send something to each other every second.
 const RECENT: Duration = Duration::from_secs(3);
@@ -232,7 +231,7 @@ impl Addresses {
     ///
     /// The peer is not the present process of its node.
     pub fn receive_reply(&self, from: NodeId, reply: &[u8]) -> io::Result<Result<(), String>> {
-        let Some((&REPLY, reply)) = reply.split_first() else { return Ok(Ok(())) };
+        let reply = reply.strip_prefix(&[REPLY]).ok_or(io::ErrorKind::InvalidData)?;
         match decode::<Result<Announcement, String>>(reply)? {
             Ok(theirs) => self.accept(from, &theirs).map(Ok).map_err(io::Error::other),
             Err(refusal) => Ok(Err(refusal)),

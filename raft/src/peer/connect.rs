@@ -118,7 +118,7 @@ async fn connect_with(
     Ok(stream)
 }
 
-/// Exchanges the addresses of both sides. Earlier versions do not understand it, but reply.
+/// Exchanges the addresses of both sides.
 async fn announce(
     stream: &mut BoxStream,
     own: &LocalIdentity,

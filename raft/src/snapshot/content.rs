@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use baton_storage::{DiskFile, Pair, Visitor};
 
 use super::copies::CopyGuard;
-use crate::types::{Payload, SnapshotMeta, decode, encode};
+use crate::types::{SnapshotMeta, decode, encode};
 
 const MAGIC: &[u8; 8] = b"BATSNAP2";
 const HEADER: usize = 8 + 4 + 8;
@@ -173,6 +173,7 @@ impl StoredSnapshot {
     }
 
     /// All pairs, encoded.
+    #[cfg(test)]
     pub fn dump(&self) -> io::Result<Vec<u8>> {
         self.read(self.pairs_at, usize::MAX)
     }
@@ -206,23 +207,10 @@ fn read_pair(input: &mut dyn BufRead) -> io::Result<Option<Pair>> {
     Ok(Some((read_part()?, read_part()?)))
 }
 
-/// The content of a snapshot as openraft passes it on.
-#[derive(Clone)]
-pub enum SnapshotData {
-    Stored(StoredSnapshot),
-    /// All pairs in one message. Nodes of earlier versions send it.
-    Whole(Payload),
-}
-
-impl SnapshotData {
+impl StoredSnapshot {
     /// Reads the pairs one at a time.
     pub fn pairs(&self) -> impl Iterator<Item = io::Result<Pair>> + '_ {
-        let mut input: Box<dyn BufRead> = match self {
-            SnapshotData::Stored(stored) => {
-                Box::new(BufReader::with_capacity(BLOCK / 16, FileReader(stored, stored.pairs_at)))
-            }
-            SnapshotData::Whole(dump) => Box::new(&dump.bytes[..]),
-        };
+        let mut input = BufReader::with_capacity(BLOCK / 16, FileReader(self, self.pairs_at));
         std::iter::from_fn(move || read_pair(&mut input).transpose())
     }
 
@@ -245,8 +233,9 @@ mod tests {
     fn truncated_pairs_are_rejected() {
         let dump = b"\0\0\0\x01a\0\0\0\0\0\0\0\x01b\0\0\0\x02cd";
         for end in 0..=dump.len() {
-            let data = SnapshotData::Whole(Payload::new(dump[..end].to_vec().into()));
-            assert_eq!(data.verify_pairs().is_ok(), [0, 9, dump.len()].contains(&end), "{end}");
+            let mut input = &dump[..end];
+            let mut pairs = std::iter::from_fn(|| read_pair(&mut input).transpose());
+            assert_eq!(pairs.all(|pair| pair.is_ok()), [0, 9, dump.len()].contains(&end), "{end}");
         }
     }
 
@@ -262,10 +251,7 @@ mod tests {
             writer.finish().unwrap();
             let (meta, stored) = StoredSnapshot::open(Arc::new(Mutex::new(file))).unwrap();
             assert_eq!((meta, stored.verify().is_ok()), (SnapshotMeta::default(), true));
-            let whole = SnapshotData::Whole(Payload::new(stored.dump().unwrap().into()));
-            for data in [SnapshotData::Stored(stored.clone()), whole] {
-                assert!(data.pairs().map(Result::unwrap).eq(pairs.clone()), "{sizes:?}");
-            }
+            assert!(stored.pairs().map(Result::unwrap).eq(pairs), "{sizes:?}");
             disk.damage("file", |bytes| *bytes.last_mut().unwrap() ^= 1);
             assert!(stored.verify().is_err());
             disk.damage("file", |bytes| bytes.truncate(bytes.len() - 1));

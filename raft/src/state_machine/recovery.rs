@@ -5,7 +5,7 @@ use std::io;
 use crate::api::{GroupNo, RaftStartError};
 use crate::checkpoint::{AppliedPosition, GroupCheckpoint, MIN_FREE_BYTES};
 use crate::log_store::GroupLogStore;
-use crate::snapshot::{SnapshotData, SnapshotFile};
+use crate::snapshot::{SnapshotFile, StoredSnapshot};
 
 /// Replacing a checkpoint needs this multiple of the snapshot's size, plus [`SPACE_FLOOR`].
 const SPACE_FACTOR: u64 = 4;
@@ -48,8 +48,8 @@ pub(super) async fn recover_checkpoint(
     // The node serves nothing meanwhile, so a small state waits for less than the usual minimum.
     let length = snapshot.as_ref().map_or(0, |stored| stored.length());
     checkpoint.wait_for_space((SPACE_FACTOR * length + SPACE_FLOOR).min(MIN_FREE_BYTES)).await?;
-    let data = snapshot.map(SnapshotData::Stored);
-    data.iter().try_for_each(SnapshotData::verify_pairs).map_err(bad)?;
+    let data = snapshot;
+    data.iter().try_for_each(StoredSnapshot::verify_pairs).map_err(bad)?;
     let at = AppliedPosition { last: meta.last_log_id, membership: meta.last_membership };
-    Ok(checkpoint.replace(at, data.iter().flat_map(SnapshotData::pairs))?)
+    Ok(checkpoint.replace(at, data.iter().flat_map(StoredSnapshot::pairs))?)
 }

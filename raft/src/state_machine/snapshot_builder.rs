@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{FREE_SPACE_RETRY, StateMachineAdapter, store_failed};
 use crate::checkpoint::{AppliedPosition, MIN_FREE_BYTES};
 use crate::runtime::Rt;
-use crate::snapshot::SnapshotData;
+use crate::snapshot::StoredSnapshot;
 use crate::types::{Snapshot, SnapshotMeta, TypeConfig};
 
 /// Interval between two checks whether the log before the next snapshot is still needed.
@@ -44,7 +44,7 @@ impl FrozenState {
         let file = adapter.file.clone();
         let written = Rt::spawn_blocking(move || file.open()).await??;
         let (meta, stored) = written.ok_or_else(|| io::Error::other("the snapshot is missing"))?;
-        Ok(Snapshot { meta, snapshot: SnapshotData::Stored(stored) })
+        Ok(Snapshot { meta, snapshot: stored })
     }
 
     async fn write_snapshot(&self) -> io::Result<()> {
@@ -101,7 +101,7 @@ async fn wait_for_copies(adapter: &StateMachineAdapter) {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    type SnapshotData = SnapshotData;
+    type SnapshotData = StoredSnapshot;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let frozen = match self.frozen.take() {

@@ -96,7 +96,7 @@ fn earlier_process_of_a_node_does_not_take_its_place() {
     };
     assert!(known.receive_reply(3, &reply(7)).is_err());
     assert_eq!(known.candidates(3)[0], "new");
-    assert!(accepts(&known, 0, "new"), "an earlier version does not count its starts");
+    assert!(accepts(&known, 0, "new"), "a node may not have counted its starts yet");
     assert!(matches!(known.receive_reply(3, &reply(9)), Ok(Ok(()))));
     assert_eq!(known.candidates(3)[0], "old", "it has returned to its former address");
 
