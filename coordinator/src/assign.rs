@@ -133,17 +133,22 @@ pub struct AssignmentInput {
 }
 impl AssignmentInput {
     /// The input for a group. `image` provides the zones and weights of partitions.
-    pub fn of(g: &Group, topics: &BTreeMap<TopicName, TopicMetadata>, image: &Metadata) -> Self {
+    pub fn of(
+        group: &Group,
+        topics: &BTreeMap<TopicName, TopicMetadata>,
+        image: &Metadata,
+    ) -> Self {
         let layouts = || {
             image.layouts.iter().filter_map(|(t, l)| {
                 Some((t, l, usize::try_from(topics.get(t)?.partitions).unwrap_or(0)))
             })
         };
         let partition = |t: &TopicName, p: usize| Partition::new(t.clone(), p as i32);
-        let keys = || g.keys.iter().flat_map(|table| table.all()).filter(|(_, k)| !k.is_removed);
+        let keys =
+            || group.keys.iter().flat_map(|table| table.all()).filter(|(_, k)| !k.is_removed);
         let key_weights = keys().filter(|(_, key)| key.weight != 1);
         let mut input = Self {
-            key_numbers: g.keys.iter().flat_map(|table| table.assignable_numbers()).collect(),
+            key_numbers: group.keys.iter().flat_map(|table| table.assignable_numbers()).collect(),
             zones: layouts()
                 .flat_map(|(t, l, n)| {
                     l.zones
@@ -159,43 +164,44 @@ impl AssignmentInput {
                 })
                 .chain(key_weights.map(|(number, key)| (key_partition(*number), key.weight)))
                 .collect(),
-            capacities: by_member(g, |m| m.capacity),
-            moves_max: usize::try_from(g.config.moves_max).ok().filter(|n| *n > 0),
-            subscriptions: subscriptions(g),
+            capacities: by_member(group, |m| m.capacity),
+            moves_max: usize::try_from(group.config.moves_max).ok().filter(|n| *n > 0),
+            subscriptions: subscriptions(group),
             topics: topics.iter().map(|(t, f)| (t.clone(), f.partitions)).collect(),
             ids: topics.iter().map(|(t, f)| (t.clone(), f.id)).collect(),
-            previous: sticky(g),
+            previous: sticky(group),
             metadata_revision: image.revision,
-            mixed: !g.regex_subscribers.is_empty()
-                && (g.members.values().any(|m| !m.subscribed.is_empty())
-                    || g.regex_subscribers.values().next() != Some(&(g.members.len() as u64))),
-            instances: by_member(g, |m| m.instance_id.clone()),
-            given_up: by_member(g, given_up),
-            racks: by_member(g, |m| m.rack.clone()),
-            maximums: by_member(g, |m| Some(m.profile.max_partitions? as usize)),
+            mixed: !group.regex_subscribers.is_empty()
+                && (group.members.values().any(|m| !m.subscribed.is_empty())
+                    || group.regex_subscribers.values().next()
+                        != Some(&(group.members.len() as u64))),
+            instances: by_member(group, |m| m.instance_id.clone()),
+            given_up: by_member(group, given_up),
+            racks: by_member(group, |m| m.rack.clone()),
+            maximums: by_member(group, |m| Some(m.profile.max_partitions? as usize)),
         };
-        staging::anticipate(g, &mut input);
+        staging::anticipate(group, &mut input);
         input
     }
 }
 
 /// A value for each member that has one.
-fn by_member<T>(g: &Group, value: impl Fn(&Member) -> Option<T>) -> BTreeMap<MemberId, T> {
-    g.members.iter().filter_map(|(id, m)| Some((id.clone(), value(m)?))).collect()
+fn by_member<T>(group: &Group, value: impl Fn(&Member) -> Option<T>) -> BTreeMap<MemberId, T> {
+    group.members.iter().filter_map(|(id, m)| Some((id.clone(), value(m)?))).collect()
 }
 
 /// The partitions that the member has given up. None if there are none.
-fn given_up(m: &Member) -> Option<BTreeSet<Partition>> {
-    let given_up = &m.statements()?.given_up;
+fn given_up(member: &Member) -> Option<BTreeSet<Partition>> {
+    let given_up = &member.statements()?.given_up;
     (!given_up.is_empty()).then(|| given_up.keys().cloned().collect())
 }
 
 /// The topics of each member that stays. A draining member has only those that no other member
 /// subscribes to.
-fn subscriptions(g: &Group) -> BTreeMap<MemberId, BTreeSet<TopicName>> {
-    let members = || g.members.iter().filter(|(_, m)| m.stays());
+fn subscriptions(group: &Group) -> BTreeMap<MemberId, BTreeSet<TopicName>> {
+    let members = || group.members.iter().filter(|(_, m)| m.stays());
     let mut all: BTreeMap<MemberId, BTreeSet<TopicName>> =
-        members().map(|(id, m)| (id.clone(), g.subscription_of(m))).collect();
+        members().map(|(id, m)| (id.clone(), group.subscription_of(m))).collect();
     let draining: Vec<&MemberId> =
         members().filter(|(_, m)| m.draining).map(|(id, _)| id).collect();
     let drained: Vec<_> = draining.iter().filter_map(|id| all.remove_entry(*id)).collect();
@@ -203,7 +209,7 @@ fn subscriptions(g: &Group) -> BTreeMap<MemberId, BTreeSet<TopicName>> {
         return drained.into_iter().collect();
     }
     for (id, mut topics) in drained {
-        topics.retain(|t| members().all(|(_, m)| m.draining || !g.subscribes(m, t)));
+        topics.retain(|t| members().all(|(_, m)| m.draining || !group.subscribes(m, t)));
         if !topics.is_empty() {
             all.insert(id, topics);
         }
@@ -212,9 +218,13 @@ fn subscriptions(g: &Group) -> BTreeMap<MemberId, BTreeSet<TopicName>> {
 }
 
 /// The previous target without topics that were deleted and created again since.
-fn sticky(g: &Group) -> Assignment {
-    let same = |p: &&Partition| g.is_as_targeted(p);
-    g.target.iter().map(|(m, ps)| (m.clone(), ps.iter().filter(same).cloned().collect())).collect()
+fn sticky(group: &Group) -> Assignment {
+    let same = |p: &&Partition| group.is_as_targeted(p);
+    group
+        .target
+        .iter()
+        .map(|(m, ps)| (m.clone(), ps.iter().filter(same).cloned().collect()))
+        .collect()
 }
 
 /// The assignor with this name. Unknown names are refused when a request arrives; here they select
@@ -227,16 +237,16 @@ pub fn assignor_named(name: &str) -> &'static dyn Assignor {
 /// the assignor asks for it and any is known.
 fn balance<'a>(
     name: &str,
-    g: &'a Group,
+    group: &'a Group,
     input: &'a AssignmentInput,
     load: &'a Measurements,
 ) -> (Assignment, TargetInputs, Explanation, Constraints<'a>) {
     let (assignor, checkup) = (assignor_named(name), &load.checkup);
     let mut constraints = Constraints {
         input,
-        g,
+        group,
         checkup,
-        findings: checkup.findings(g),
+        findings: checkup.findings(group),
         probe: None,
         keeps_numbers_together: assignor.keeps_numbers_together(),
     };
@@ -249,7 +259,7 @@ fn balance<'a>(
         return (Assignment::new(), inputs, Explanation::default(), constraints);
     }
     let spec = id_mapping::spec(input);
-    let weighed = assignor.uses_measurements().then(|| Weighed::of(g, input, load)).flatten();
+    let weighed = assignor.uses_measurements().then(|| Weighed::of(group, input, load)).flatten();
     let (owners, costs, mut explanation) = match &weighed {
         Some(weighed) => weighed.assign(&spec, &constraints),
         None => (assignor.assign(&spec), assignor.costs(&spec), Explanation::default()),
@@ -285,19 +295,26 @@ pub struct NextTarget {
 /// Computes the next target of a group. Partitions that members have to prepare do not move yet.
 pub fn next_target(
     assignor: &str,
-    g: &Group,
+    group: &Group,
     image: &Metadata,
     load: &Measurements,
 ) -> Result<NextTarget, String> {
-    catch(assignor, || target_of(assignor, g, AssignmentInput::of(g, &g.topics, image), load))
+    catch(assignor, || {
+        target_of(assignor, group, AssignmentInput::of(group, &group.topics, image), load)
+    })
 }
 
 /// The same for an input that the caller has.
-pub fn target_of(name: &str, g: &Group, input: AssignmentInput, load: &Measurements) -> NextTarget {
-    let (mut assignment, inputs, explanation, mut constraints) = balance(name, g, &input, load);
+pub fn target_of(
+    name: &str,
+    group: &Group,
+    input: AssignmentInput,
+    load: &Measurements,
+) -> NextTarget {
+    let (mut assignment, inputs, explanation, mut constraints) = balance(name, group, &input, load);
     let planned = staging::stage(&mut constraints, &mut assignment);
     let Constraints { findings, probe, .. } = constraints;
-    let probe = probe.map(|p| (p.clone(), g.owners[&p].token));
+    let probe = probe.map(|p| (p.clone(), group.owners[&p].token));
     let (assignment, instances) = (shared(assignment), input.instances);
     NextTarget { assignment, inputs, planned, explanation, findings, probe, instances }
 }
@@ -305,13 +322,13 @@ pub fn target_of(name: &str, g: &Group, input: AssignmentInput, load: &Measureme
 /// Where the partitions of a group would end up when all moves are done.
 pub fn final_target(
     assignor: &str,
-    g: &Group,
+    group: &Group,
     image: &Metadata,
     load: &Measurements,
 ) -> Result<(Targets, TargetInputs, Explanation), String> {
     catch(assignor, || {
-        let input = AssignmentInput::of(g, &g.topics, image);
-        let (assignment, inputs, explanation, _) = balance(assignor, g, &input, load);
+        let input = AssignmentInput::of(group, &group.topics, image);
+        let (assignment, inputs, explanation, _) = balance(assignor, group, &input, load);
         (shared(assignment), inputs, explanation)
     })
 }

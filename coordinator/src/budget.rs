@@ -54,15 +54,15 @@ impl Room<'_> {
     }
 
     /// Whether the group may have this number of partitions.
-    pub fn fits_partitions(&self, g: &Group, partitions: u64) -> bool {
-        let more = partitions.saturating_sub(self.counted_partitions(g));
+    pub fn fits_partitions(&self, group: &Group, partitions: u64) -> bool {
+        let more = partitions.saturating_sub(self.counted_partitions(group));
         more == 0 || partitions <= GROUP_PARTITIONS_MAX && self.fits(more * PARTITION_BYTES)
     }
 
     /// The partitions of a draft that the budget already counts. Those that the draft has freed are
     /// counted until it is applied.
-    fn counted_partitions(&self, g: &Group) -> u64 {
-        footprint::partitions(g).max(self.group.map_or(0, footprint::partitions))
+    fn counted_partitions(&self, group: &Group) -> u64 {
+        footprint::partitions(group).max(self.group.map_or(0, footprint::partitions))
     }
 
     pub fn check(&self, bytes: u64) -> Result<(), GroupError> {
@@ -91,21 +91,22 @@ pub struct Before {
 }
 
 impl Growth {
-    pub fn before(g: Option<&Group>, record: &Record, room: &Room) -> Before {
-        let partitions = match (g, record) {
-            (Some(g), _) if record.is_target() => room.counted_partitions(g),
-            (Some(g), Record::Topics { .. } | Record::Keys(_)) => {
-                footprint::subscribed_partitions(g).max(room.counted_partitions(g))
+    pub fn before(group: Option<&Group>, record: &Record, room: &Room) -> Before {
+        let partitions = match (group, record) {
+            (Some(group), _) if record.is_target() => room.counted_partitions(group),
+            (Some(group), Record::Topics { .. } | Record::Keys(_)) => {
+                footprint::subscribed_partitions(group).max(room.counted_partitions(group))
             }
             _ => 0,
         };
-        Before { bytes: footprint::of_changed(g, record), partitions }
+        Before { bytes: footprint::of_changed(group, record), partitions }
     }
 
-    /// Adds the effect of a record. `g` is the group after it.
-    pub fn add(&mut self, before: Before, g: Option<&Group>, record: &Record) {
-        self.bytes += footprint::of_changed(g, record) as i64 - before.bytes as i64;
-        let more = |count: fn(&Group) -> u64| g.map_or(0, count).saturating_sub(before.partitions);
+    /// Adds the effect of a record. `group` is the group after it.
+    pub fn add(&mut self, before: Before, group: Option<&Group>, record: &Record) {
+        self.bytes += footprint::of_changed(group, record) as i64 - before.bytes as i64;
+        let more =
+            |count: fn(&Group) -> u64| group.map_or(0, count).saturating_sub(before.partitions);
         match record {
             _ if record.is_target() => self.targeted += more(footprint::partitions),
             Record::Topics { .. } => self.subscribed += more(footprint::subscribed_partitions),
@@ -128,12 +129,12 @@ impl Growth {
 
     /// Refuses a request that does not fit. It pays for the partitions that it subscribes to, even if
     /// their target follows later.
-    pub fn check_request(&self, g: Option<&Group>, room: &Room) -> Result<(), GroupError> {
+    pub fn check_request(&self, group: Option<&Group>, room: &Room) -> Result<(), GroupError> {
         if !self.is_requested {
             return Ok(());
         }
         let max = GROUP_PARTITIONS_MAX;
-        if self.subscribed > 0 && g.map_or(0, footprint::subscribed_partitions) > max {
+        if self.subscribed > 0 && group.map_or(0, footprint::subscribed_partitions) > max {
             return Err(GroupError::LimitReached { limit: "partitions of the group".into(), max });
         }
         room.check((self.subscribed * PARTITION_BYTES).saturating_add_signed(self.bytes))

@@ -124,14 +124,14 @@ impl ConsumerProtocolAssignment {
     }
 }
 
-fn version(r: &mut Reader<'_>) -> Result<i16, Malformed> {
-    let version = r.i16("version")?;
-    if version < 0 { Err(r.refuse("version", "is negative")) } else { Ok(version) }
+fn version(reader: &mut Reader<'_>) -> Result<i16, Malformed> {
+    let version = reader.i16("version")?;
+    if version < 0 { Err(reader.refuse("version", "is negative")) } else { Ok(version) }
 }
 
 /// Reads a list of topics with their partitions. Keeps order and duplicates.
-fn partitions(r: &mut Reader<'_>, field: &'static str) -> Result<Vec<Partition>, Malformed> {
-    let by_topic = r.array(field, 6, |r| {
+fn partitions(reader: &mut Reader<'_>, field: &'static str) -> Result<Vec<Partition>, Malformed> {
+    let by_topic = reader.array(field, 6, |r| {
         let topic = TopicName::from(r.string("topic")?);
         Ok((topic, r.array("partitions", 4, |r| r.i32("partition"))?))
     })?;
@@ -144,11 +144,11 @@ fn partitions(r: &mut Reader<'_>, field: &'static str) -> Result<Vec<Partition>,
 }
 
 /// Writes the partitions in ascending order, grouped by topic.
-fn write_partitions(w: &mut Writer, partitions: &[Partition]) -> Result<(), TooLong> {
+fn write_partitions(writer: &mut Writer, partitions: &[Partition]) -> Result<(), TooLong> {
     let mut sorted: Vec<&Partition> = partitions.iter().collect();
     sorted.sort_unstable();
     let by_topic: Vec<&[&Partition]> = sorted.chunk_by(|a, b| a.topic == b.topic).collect();
-    w.array("topics with partitions", &by_topic, |w, ps| {
+    writer.array("topics with partitions", &by_topic, |w, ps| {
         w.string("topic", ps[0].topic.as_str())?;
         w.array("partitions", ps, |w, p| {
             w.i32(p.partition);

@@ -148,10 +148,10 @@ pub fn decide_request(
     }
 }
 
-fn commit(draft: &mut Draft, group: &GroupId, c: &Commit) -> Result<Response, GroupError> {
-    match &c.member {
-        Some(member) => http::commit(draft, group, member, &c.offsets),
-        None => offsets::commit_by_administrator(draft, group, &c.offsets),
+fn commit(draft: &mut Draft, group: &GroupId, commit: &Commit) -> Result<Response, GroupError> {
+    match &commit.member {
+        Some(member) => http::commit(draft, group, member, &commit.offsets),
+        None => offsets::commit_by_administrator(draft, group, &commit.offsets),
     }
 }
 
@@ -178,22 +178,22 @@ fn decide_keys(
     }
 }
 
-/// How long this response may wait as a long poll. None if the member needs it now. `g` is the group
+/// How long this response may wait as a long poll. None if the member needs it now. `group` is the group
 /// after the decision.
 pub fn longest_wait_ms(
-    g: &Group,
+    group: &Group,
     command: &Command,
     response: &Response,
     limits: &Limits,
 ) -> Option<Millis> {
     match (command, response) {
         (Command::Heartbeat(h), Response::Heartbeat(v)) => {
-            http::longest_wait_ms(h, v, limits.is_large(g.members.len()))
+            http::longest_wait_ms(h, v, limits.is_large(group.members.len()))
         }
         (_, Response::ConsumerGroupHeartbeat(v)) => {
-            kafka_member::longest_wait_ms(g, command.kafka_heartbeat_epoch()?, v)
+            kafka_member::longest_wait_ms(group, command.kafka_heartbeat_epoch()?, v)
         }
-        (_, Response::Classic(_)) => classic::longest_wait_ms(g, command.heartbeat_member()?),
+        (_, Response::Classic(_)) => classic::longest_wait_ms(group, command.heartbeat_member()?),
         _ => None,
     }
 }

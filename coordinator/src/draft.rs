@@ -207,7 +207,7 @@ impl<'a> Draft<'a> {
     }
     /// Records the end of the rebalance, if every member has reached the target of the group epoch.
     pub fn finish_rebalance(&mut self) {
-        let Some(g) = self
+        let Some(group) = self
             .group()
             .filter(|g| g.rebalancing_since.is_some() && g.state() == GroupState::Stable)
         else {
@@ -216,8 +216,8 @@ impl<'a> Draft<'a> {
         let took_ms = self
             .context
             .time_ms
-            .saturating_sub(g.rebalancing_since.unwrap_or(self.context.time_ms));
-        let cause = format!("every member has reached the target of epoch {}", g.epoch);
+            .saturating_sub(group.rebalancing_since.unwrap_or(self.context.time_ms));
+        let cause = format!("every member has reached the target of epoch {}", group.epoch);
         self.add_record(Record::RebalanceCompleted);
         self.write(HistoryRecord {
             kind: HistoryKind::Stable,
@@ -246,21 +246,21 @@ impl<'a> Draft<'a> {
     }
     /// Adds a history record with the moves since the last one. Excess moves go into further
     /// records.
-    fn write(&mut self, mut h: HistoryRecord) {
+    fn write(&mut self, mut record: HistoryRecord) {
         // A revocation moves nothing yet.
-        let is_cause = h.kind != HistoryKind::Revoking;
+        let is_cause = record.kind != HistoryKind::Revoking;
         let moves = if is_cause { std::mem::take(&mut self.moves) } else { Moves::default() };
-        let (member, mut parts) = (h.member.clone(), moves.listed.chunks(MOVED_MAX));
-        h.moved = parts.next().unwrap_or_default().to_vec();
+        let (member, mut parts) = (record.member.clone(), moves.listed.chunks(MOVED_MAX));
+        record.moved = parts.next().unwrap_or_default().to_vec();
         let rest: Vec<_> =
-            parts.map(|part| (format!("{} (continued)", h.cause), part.to_vec())).collect();
-        self.add_record(Record::History(Box::new(h)));
+            parts.map(|part| (format!("{} (continued)", record.cause), part.to_vec())).collect();
+        self.add_record(Record::History(Box::new(record)));
         let listed = moves.listed.len();
         let gap = (listed < moves.count).then(|| (partly_listed(moves.count, listed), Vec::new()));
         for (cause, moved) in rest.into_iter().chain(gap) {
             let (kind, member) = (HistoryKind::Moved, member.clone());
-            let h = HistoryRecord { kind, cause, member, moved, ..self.history_record() };
-            self.add_record(Record::History(Box::new(h)));
+            let record = HistoryRecord { kind, cause, member, moved, ..self.history_record() };
+            self.add_record(Record::History(Box::new(record)));
         }
     }
     /// Runs a decision. If it panics, the draft is refused like one that breaks an invariant: a client

@@ -32,37 +32,37 @@ const ENTRY_BYTES: u64 = 64;
 const SET_BYTES: u64 = 256;
 
 /// The estimated size of a group in bytes.
-pub fn of_group(g: &Group) -> u64 {
-    let offsets: u64 = g.offsets.values().map(|o| of_offset(o.metadata.as_str())).sum();
-    let regexes: u64 = g.regexes.keys().map(|r| Part::Regex(r).bytes(g)).sum();
-    let keys = g.keys.iter().flat_map(|table| table.all().values());
+pub fn of_group(group: &Group) -> u64 {
+    let offsets: u64 = group.offsets.values().map(|o| of_offset(o.metadata.as_str())).sum();
+    let regexes: u64 = group.regexes.keys().map(|r| Part::Regex(r).bytes(group)).sum();
+    let keys = group.keys.iter().flat_map(|table| table.all().values());
     let keys: u64 = keys.map(|key| KEY_BYTES + key.name.as_str().len() as u64).sum();
-    let suspended: u64 = g.suspensions().map(|(_, s)| ENTRY_BYTES + of_text(&s.reason)).sum();
-    let removed: u64 = g.removed_keys.iter().map(|(name, key)| of_removed_key(name, key)).sum();
+    let suspended: u64 = group.suspensions().map(|(_, s)| ENTRY_BYTES + of_text(&s.reason)).sum();
+    let removed: u64 = group.removed_keys.iter().map(|(name, key)| of_removed_key(name, key)).sum();
     let keys = keys + suspended + removed;
-    counted(g) + of_members(g) + offsets + regexes + keys + Part::Topics.bytes(g)
+    counted(group) + of_members(group) + offsets + regexes + keys + Part::Topics.bytes(group)
 }
 
 /// The part of [`of_group`] that the members take.
-pub fn of_members(g: &Group) -> u64 {
-    let classic = g.as_classic().into_iter().flat_map(|c| c.members.keys());
-    g.members.keys().chain(classic).map(|id| Part::Member(id).bytes(g)).sum()
+pub fn of_members(group: &Group) -> u64 {
+    let classic = group.as_classic().into_iter().flat_map(|c| c.members.keys());
+    group.members.keys().chain(classic).map(|id| Part::Member(id).bytes(group)).sum()
 }
 
 /// The part of [`of_group`] that tombstones and fingerprints take.
-pub fn of_former_members(g: &Group) -> u64 {
-    let fingerprints = g.claimants.as_ref().map_or(0, |all| size_of_val(&all[..]));
-    (g.fenced.len() + g.departed.len()) as u64 * 2 * ENTRY_BYTES + fingerprints as u64
+pub fn of_former_members(group: &Group) -> u64 {
+    let fingerprints = group.claimants.as_ref().map_or(0, |all| size_of_val(&all[..]));
+    (group.fenced.len() + group.departed.len()) as u64 * 2 * ENTRY_BYTES + fingerprints as u64
 }
 
 /// The number of partitions that take memory: those in the target, or those with an owner.
-pub fn partitions(g: &Group) -> u64 {
-    g.target.values().map(|set| set.len()).sum::<usize>().max(g.owners.len()) as u64
+pub fn partitions(group: &Group) -> u64 {
+    group.target.values().map(|set| set.len()).sum::<usize>().max(group.owners.len()) as u64
 }
 
 /// The number of partitions of the subscribed topics.
-pub fn subscribed_partitions(g: &Group) -> u64 {
-    g.topics.values().map(|t| t.partitions as u64).sum()
+pub fn subscribed_partitions(group: &Group) -> u64 {
+    group.topics.values().map(|t| t.partitions as u64).sum()
 }
 
 /// By how many bytes the group has grown through these records.
@@ -83,19 +83,19 @@ pub fn change(before: Option<&Group>, after: Option<&Group>, records: &[Record])
 }
 
 /// The size of what a record changes in a group, without partitions.
-pub fn of_changed(g: Option<&Group>, record: &Record) -> u64 {
-    g.map_or(0, |g| Part::changed_by(record).map(|part| part.bytes(g)).sum())
+pub fn of_changed(group: Option<&Group>, record: &Record) -> u64 {
+    group.map_or(0, |g| Part::changed_by(record).map(|part| part.bytes(g)).sum())
 }
 
 /// By how many bytes a request grows a classic group. Such a request cannot be tried on a draft.
-pub fn classic_growth(g: Option<&Group>, command: &ClassicCommand) -> u64 {
-    let classic = g.and_then(|g| g.as_classic());
+pub fn classic_growth(group: Option<&Group>, command: &ClassicCommand) -> u64 {
+    let classic = group.and_then(|g| g.as_classic());
     match command {
         ClassicCommand::Join(j) => {
             let holder = j.instance_id.as_ref().and_then(|i| classic?.static_members.get(i));
             let known = classic.and_then(|c| c.members.get(holder.unwrap_or(&j.member)));
             let before = known.map_or(0, |m| MEMBER_BYTES + of_protocols(&m.protocols));
-            let new_group = if g.is_none() { GROUP_BYTES } else { 0 };
+            let new_group = if group.is_none() { GROUP_BYTES } else { 0 };
             (new_group + MEMBER_BYTES + of_protocols(&j.protocols)).saturating_sub(before)
         }
         ClassicCommand::Sync(s) if !s.assignments.is_empty() => {
@@ -216,40 +216,44 @@ impl<'a> Part<'a> {
         parts.into_iter().flatten()
     }
 
-    fn bytes(self, g: &Group) -> u64 {
+    fn bytes(self, group: &Group) -> u64 {
         match self {
-            Part::All => of_group(g),
+            Part::All => of_group(group),
             Part::Member(id) => {
-                let classic = g.as_classic().and_then(|c| c.members.get(id));
+                let classic = group.as_classic().and_then(|c| c.members.get(id));
                 let classic = classic.map_or(0, |m| {
                     MEMBER_BYTES + of_protocols(&m.protocols) + m.assignment.0.len() as u64
                 });
-                classic + g.members.get(id).map_or(0, |m| of_member(m))
+                classic + group.members.get(id).map_or(0, |m| of_member(m))
             }
-            Part::Offset(p) => g.offsets.get(p).map_or(0, |o| of_offset(o.metadata.as_str())),
+            Part::Offset(p) => group.offsets.get(p).map_or(0, |o| of_offset(o.metadata.as_str())),
             Part::Regex(regex) => {
-                g.regexes.get(regex).map_or(0, |r| of_text(regex) + of_names(&r.topics))
+                group.regexes.get(regex).map_or(0, |r| of_text(regex) + of_names(&r.topics))
             }
             Part::Topics => {
-                let streams = g.as_streams().map_or(0, |s| of_topology(&s.topology));
-                streams + g.topics.keys().map(of_topic).sum::<u64>()
+                let streams = group.as_streams().map_or(0, |s| of_topology(&s.topology));
+                streams + group.topics.keys().map(of_topic).sum::<u64>()
             }
         }
     }
 }
 
 /// What follows from the lengths of the group's maps.
-fn counted(g: &Group) -> u64 {
+fn counted(group: &Group) -> u64 {
     // At most one for each partition. The members are not searched, and moves end soon.
-    let standbys = g.config.standby_replicas * ENTRY_BYTES;
-    GROUP_BYTES + partitions(g) * (PARTITION_BYTES + standbys) + of_former_members(g)
+    let standbys = group.config.standby_replicas * ENTRY_BYTES;
+    GROUP_BYTES + partitions(group) * (PARTITION_BYTES + standbys) + of_former_members(group)
 }
 
-fn of_member(m: &Member) -> u64 {
-    let classic = m.as_classic().map_or(0, |c| of_protocols(&c.protocols));
-    let tags = m.as_streams().into_iter().flat_map(|s| &s.metadata.tags);
+fn of_member(member: &Member) -> u64 {
+    let classic = member.as_classic().map_or(0, |c| of_protocols(&c.protocols));
+    let tags = member.as_streams().into_iter().flat_map(|s| &s.metadata.tags);
     let tags: u64 = tags.map(|(key, value)| of_text(key) + of_text(value)).sum();
-    MEMBER_BYTES + of_names(&m.subscribed) + m.regex.as_deref().map_or(0, of_text) + classic + tags
+    MEMBER_BYTES
+        + of_names(&member.subscribed)
+        + member.regex.as_deref().map_or(0, of_text)
+        + classic
+        + tags
 }
 
 /// Rounded down, so that a few more bytes of metadata are no growth.

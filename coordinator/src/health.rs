@@ -144,12 +144,12 @@ impl Health {
     ///
     /// For example, a key that was given up 20 s before the election counts as failing for another
     /// 55 s, which is the rest of [`RECOVERY_MAX_MS`].
-    pub fn inherit_failures(&mut self, g: &Group, now: Millis, time_ms: u64, wall_ms: u64) {
+    pub fn inherit_failures(&mut self, group: &Group, now: Millis, time_ms: u64, wall_ms: u64) {
         let error: Arc<str> = "it was given up; the group's history has the reason".into();
-        for (id, stated) in g.members.iter().filter_map(|(id, m)| Some((id, m.statements()?))) {
+        for (id, stated) in group.members.iter().filter_map(|(id, m)| Some((id, m.statements()?))) {
             for (p, x) in &stated.given_up {
                 // The shard's time can lag behind the wall clock, so the grant's age counts too.
-                let grant = g.serving_member(p).and_then(|(_, m)| m.assigned.get(p));
+                let grant = group.serving_member(p).and_then(|(_, m)| m.assigned.get(p));
                 let ran_ms = grant.and_then(|grant| age_ms(grant.granted_at, wall_ms)).unwrap_or(0);
                 let ago_ms = (time_ms + GIVEN_UP_MS).saturating_sub(x.until_ms).max(ran_ms);
                 let recovery_ms = RECOVERY_MAX_MS.saturating_sub(ago_ms);
@@ -172,48 +172,56 @@ impl Health {
 
     /// Updates the stalls from a heartbeat of a member's current process. Returns whether a
     /// partition has just stalled.
-    pub fn note_heartbeat(&mut self, g: &Group, h: &Heartbeat, now: Millis, wall_ms: u64) -> bool {
-        let m = &g.members[&h.member];
-        if self.starts.are_failing() && self.failures(g).next().is_none() {
+    pub fn note_heartbeat(
+        &mut self,
+        group: &Group,
+        heartbeat: &Heartbeat,
+        now: Millis,
+        wall_ms: u64,
+    ) -> bool {
+        let member = &group.members[&heartbeat.member];
+        if self.starts.are_failing() && self.failures(group).next().is_none() {
             *self.starts = Starts::default();
         }
-        if self.newcomers.get(&h.member).is_some_and(|joined| now >= joined + PROOF_MS) {
-            self.newcomers.remove(&h.member);
+        if self.newcomers.get(&heartbeat.member).is_some_and(|joined| now >= joined + PROOF_MS) {
+            self.newcomers.remove(&heartbeat.member);
         }
-        match self.crashes.has_recent(1, now) && !m.upcoming.is_empty() {
-            true => self.preparing.insert(h.member.clone(), Upcoming::clone(&m.upcoming)),
-            false => self.preparing.remove(&h.member),
+        match self.crashes.has_recent(1, now) && !member.upcoming.is_empty() {
+            true => {
+                self.preparing.insert(heartbeat.member.clone(), Upcoming::clone(&member.upcoming))
+            }
+            false => self.preparing.remove(&heartbeat.member),
         };
         // Ignore grants that the sender had not received yet. For example, a heartbeat with
         // revision 7 does not show that a partition granted at revision 8 is working.
-        let is_known = |x: &&Grant| x.granted_at <= h.assignment_revision;
-        let grant = |p: &Partition| m.assigned.get(p).filter(is_known);
+        let is_known = |x: &&Grant| x.granted_at <= heartbeat.assignment_revision;
+        let grant = |p: &Partition| member.assigned.get(p).filter(is_known);
         // A partition can fail for the first time while it is being revoked.
-        let revoked = |p: &Partition| m.pending.get(p).map(|x| &x.grant).filter(is_known);
+        let revoked = |p: &Partition| member.pending.get(p).map(|x| &x.grant).filter(is_known);
         let mut named = BTreeMap::new();
-        for report in &h.stalled {
+        for report in &heartbeat.stalled {
             let error: Option<Arc<str>> = report.error.as_deref().map(Arc::from);
             for p in report.partitions.iter().map(|n| Partition::new(report.topic.clone(), *n)) {
                 named.extend(grant(&p).map(|x| (p, (x, error.clone(), Some(x.token)))));
             }
         }
-        for (p, reason) in &h.give_up {
+        for (p, reason) in &heartbeat.give_up {
             let grant = grant(p).or(revoked(p).filter(|_| !self.stalls.contains_key(p)));
             named.extend(grant.map(|x| (p.clone(), (x, Some(error_line(reason).into()), None))));
         }
         let is_unreported = |p: &&Partition| {
             self.stalls.contains_key(p) && grant(p).is_some() && !named.contains_key(*p)
         };
-        let unreported: Vec<Partition> = match self.stalls.len() < m.assigned.len() {
+        let unreported: Vec<Partition> = match self.stalls.len() < member.assigned.len() {
             true => self.stalls.keys().filter(is_unreported).cloned().collect(),
-            false => m.assigned.keys().filter(is_unreported).cloned().collect(),
+            false => member.assigned.keys().filter(is_unreported).cloned().collect(),
         };
         for p in unreported {
             let Some(stall) = self.stalls.get_mut(&p) else { continue };
-            if stall.evidence == Evidence::Reported && stall.member != h.member {
+            if stall.evidence == Evidence::Reported && stall.member != heartbeat.member {
                 stall.evidence = Evidence::Outdated;
             }
-            if stall.has_ended(&m.assigned[&p], now, wall_ms) {
+            if stall.has_ended(&member.assigned[&p], now, wall_ms) {
                 if stall.error.is_some() && now >= stall.since + FAILING_MS {
                     self.recovered_at = Some(now);
                 }
@@ -223,12 +231,12 @@ impl Health {
         let mut has_stalled = false;
         for (p, (grant, error, token)) in named {
             has_stalled |= self.stalls.get(&p).is_none_or(|x| x.token != token);
-            let stall = Stall { token, ..Stall::new(&h.member, error, now) };
-            self.note_stall(g, p, grant, stall, wall_ms);
+            let stall = Stall { token, ..Stall::new(&heartbeat.member, error, now) };
+            self.note_stall(group, p, grant, stall, wall_ms);
         }
         let working =
-            m.assigned.iter().filter(|(p, x)| is_known(x) && !self.stalls.contains_key(p));
-        self.starts.note_working(&h.member, working, now, wall_ms);
+            member.assigned.iter().filter(|(p, x)| is_known(x) && !self.stalls.contains_key(p));
+        self.starts.note_working(&heartbeat.member, working, now, wall_ms);
         has_stalled
     }
 
@@ -236,13 +244,20 @@ impl Health {
     ///
     /// For example, a key has been failing on A for 10 s and now fails on B. The stall keeps its
     /// start time and becomes widespread. If B only reports that it is loading, A's error remains.
-    fn note_stall(&mut self, g: &Group, p: Partition, grant: &Grant, mut new: Stall, wall_ms: u64) {
+    fn note_stall(
+        &mut self,
+        group: &Group,
+        partition: Partition,
+        grant: &Grant,
+        mut new: Stall,
+        wall_ms: u64,
+    ) {
         let age_ms = age_ms(grant.granted_at, wall_ms).unwrap_or(GIVEN_UP_MS);
-        new.recovery_ms = self.recovery_ms(g, &p, &new, age_ms);
+        new.recovery_ms = self.recovery_ms(group, &partition, &new, age_ms);
         // A partition that has already failed on two members is probably broken itself, so its
         // further failures do not indicate that other handlers cannot start.
         let mut is_news = new.error.is_some();
-        match self.stalls.get_mut(&p) {
+        match self.stalls.get_mut(&partition) {
             // A failing partition has not recovered while its next owner loads it.
             Some(old) if old.error.is_some() && new.error.is_none() => {
                 old.seen_at = new.seen_at;
@@ -263,7 +278,7 @@ impl Health {
         if is_news {
             self.starts.note_failure(grant, wall_ms);
         }
-        self.stalls.insert(p, new);
+        self.stalls.insert(partition, new);
     }
 
     /// How long the next owner must run the partition without an error before it has recovered.
@@ -278,10 +293,16 @@ impl Health {
     /// A give-up without an earlier report needs the maximum, unless the grant is very recent. If
     /// the handler seems to hang repeatedly, the grant's age is added: a key that is given up again
     /// after a progress timeout of 120 s needs 195 s.
-    fn recovery_ms(&self, g: &Group, p: &Partition, new: &Stall, age_ms: Millis) -> Millis {
+    fn recovery_ms(
+        &self,
+        group: &Group,
+        partition: &Partition,
+        new: &Stall,
+        age_ms: Millis,
+    ) -> Millis {
         let twice = |ms: Millis| (2 * ms).clamp(PROOF_MS, RECOVERY_MAX_MS);
-        let old = self.stalls.get(p).filter(|old| old.error.is_some());
-        if let Some(old) = old.filter(|old| old.token == Some(g.owners[p].token)) {
+        let old = self.stalls.get(partition).filter(|old| old.error.is_some());
+        if let Some(old) = old.filter(|old| old.token == Some(group.owners[partition].token)) {
             // Retries count only under the grant that failed first, because later retries are
             // mostly backoff. They do not count if a new leader may have missed the first report.
             let retries_ms = new.since.saturating_sub(old.since);
@@ -296,16 +317,16 @@ impl Health {
             return twice(age_ms).max(old.map_or(0, |old| old.recovery_ms));
         }
         // A handler that hangs repeatedly is reported only after each progress timeout.
-        let mut stated = g.members.values().filter_map(|m| m.statements());
-        let hangs =
-            (START_MS..GIVEN_UP_MS).contains(&age_ms) && stated.any(|s| s.given_up.contains_key(p));
+        let mut stated = group.members.values().filter_map(|m| m.statements());
+        let hangs = (START_MS..GIVEN_UP_MS).contains(&age_ms)
+            && stated.any(|s| s.given_up.contains_key(partition));
         RECOVERY_MAX_MS + if hangs { age_ms } else { 0 }
     }
 
     /// Drops obsolete entries after a batch, such as the stalls of a deleted topic. `changed` lists
     /// the members that the batch affected.
-    pub fn follow(&mut self, g: &Group, changed: &BTreeSet<MemberId>) {
-        for id in changed.iter().filter(|id| !g.members.contains_key(id)) {
+    pub fn follow(&mut self, group: &Group, changed: &BTreeSet<MemberId>) {
+        for id in changed.iter().filter(|id| !group.members.contains_key(id)) {
             self.newcomers.remove(id);
             self.preparing.remove(id);
             self.starts.forget(id);
@@ -313,34 +334,41 @@ impl Health {
         // An empty group has no stalls, except for a failing singleton, whose process leaves the
         // group between two attempts.
         let has_left_last = |x: &Stall| changed.is_empty() || changed.contains(&x.member);
-        let lasts = |x: &Stall| !g.members.is_empty() || is_singleton(g) && has_left_last(x);
-        self.stalls.retain(|p, x| g.topics.contains_key(&p.topic) && lasts(x));
+        let lasts =
+            |x: &Stall| !group.members.is_empty() || is_singleton(group) && has_left_last(x);
+        self.stalls.retain(|p, x| group.topics.contains_key(&p.topic) && lasts(x));
         let has_to_prove = |m: &Member| !m.upcoming.moves.is_empty() || m.assigned.is_empty();
-        self.postponed.retain(|id, _| g.members.get(id).is_some_and(|m| has_to_prove(m)));
+        self.postponed.retain(|id, _| group.members.get(id).is_some_and(|m| has_to_prove(m)));
     }
 
     /// The partition's stall, unless it no longer applies, for example because the key is
     /// suspended.
-    pub fn stall(&self, g: &Group, p: &Partition) -> Option<&Stall> {
-        self.stalls.get(p).filter(|stall| stall.applies(g, p))
+    pub fn stall(&self, group: &Group, partition: &Partition) -> Option<&Stall> {
+        self.stalls.get(partition).filter(|stall| stall.applies(group, partition))
     }
 
-    pub fn stalls<'a>(&'a self, g: &'a Group) -> impl Iterator<Item = (&'a Partition, &'a Stall)> {
-        self.stalls.iter().filter(|(p, stall)| stall.applies(g, p))
+    pub fn stalls<'a>(
+        &'a self,
+        group: &'a Group,
+    ) -> impl Iterator<Item = (&'a Partition, &'a Stall)> {
+        self.stalls.iter().filter(|(p, stall)| stall.applies(group, p))
     }
 
     /// Whether the member has a partition that is neither loading nor failing.
-    pub fn works(&self, g: &Group, m: &Member) -> bool {
-        m.assigned.keys().any(|p| self.stall(g, p).is_none())
+    pub fn works(&self, group: &Group, member: &Member) -> bool {
+        member.assigned.keys().any(|p| self.stall(group, p).is_none())
     }
 
-    fn failures<'a>(&'a self, g: &'a Group) -> impl Iterator<Item = (&'a Partition, &'a Stall)> {
-        self.stalls.iter().filter(|(p, stall)| stall.counts_as_failure() && stall.applies(g, p))
+    fn failures<'a>(
+        &'a self,
+        group: &'a Group,
+    ) -> impl Iterator<Item = (&'a Partition, &'a Stall)> {
+        self.stalls.iter().filter(|(p, stall)| stall.counts_as_failure() && stall.applies(group, p))
     }
 }
 
-fn is_singleton(g: &Group) -> bool {
-    g.keys.as_ref().is_some_and(|keys| keys.is_singleton)
+fn is_singleton(group: &Group) -> bool {
+    group.keys.as_ref().is_some_and(|keys| keys.is_singleton)
 }
 
 impl Stall {
@@ -369,14 +397,14 @@ impl Stall {
         self.member == *id && self.seen_at >= self.moved_at + TURN_MS
     }
 
-    fn applies(&self, g: &Group, p: &Partition) -> bool {
+    fn applies(&self, group: &Group, partition: &Partition) -> bool {
         // A Kafka member would never report the recovery.
-        let is_current = match g.serving_member(p) {
-            _ if self.error.is_none() => g.owners.get(p).map(|o| o.token) == self.token,
+        let is_current = match group.serving_member(partition) {
+            _ if self.error.is_none() => group.owners.get(partition).map(|o| o.token) == self.token,
             Some((_, m)) => !m.is_kafka(),
-            None => !g.members.is_empty() || is_singleton(g),
+            None => !group.members.is_empty() || is_singleton(group),
         };
-        is_current && g.is_assignable(p)
+        is_current && group.is_assignable(partition)
     }
 
     /// Whether the stall is over, given that the owner's heartbeat does not report it.
@@ -390,9 +418,9 @@ impl Stall {
         self.token == Some(grant.token) || self.error.is_none() || quiet_ms >= self.recovery_ms
     }
 
-    pub fn view(&self, p: &Partition, now: Millis) -> StallView {
+    pub fn view(&self, partition: &Partition, now: Millis) -> StallView {
         StallView {
-            partition: p.clone(),
+            partition: partition.clone(),
             member: self.member.clone(),
             error: self.error.as_deref().map(String::from),
             for_ms: now.saturating_sub(self.since),

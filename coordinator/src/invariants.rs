@@ -8,12 +8,12 @@ use crate::types::{
 use std::collections::BTreeMap;
 
 /// Describes every broken invariant. Empty if all hold.
-pub fn check_group(g: &Group) -> Vec<String> {
+pub fn check_group(group: &Group) -> Vec<String> {
     let mut broken = Vec::new();
-    one_owner(g, &mut broken);
-    epochs(g, &mut broken);
-    classic_group(g, &mut broken);
-    keys(g, g.owners.keys(), &mut broken);
+    one_owner(group, &mut broken);
+    epochs(group, &mut broken);
+    classic_group(group, &mut broken);
+    keys(group, group.owners.keys(), &mut broken);
     broken
 }
 
@@ -39,27 +39,27 @@ pub fn check_change(before: &Group, after: &Group) -> Vec<String> {
     broken
 }
 
-/// The members of `g` that `other` does not share.
+/// The members of `group` that `other` does not share.
 fn changed_members<'a>(
-    g: &'a Group,
+    group: &'a Group,
     other: &'a Group,
 ) -> impl Iterator<Item = (&'a MemberId, &'a Shared<Member>)> {
-    g.members.differences(&other.members, Shared::is_same)
+    group.members.differences(&other.members, Shared::is_same)
 }
 
 /// I1 one-owner: a partition is assigned, pending revocation or held at most once, and the owner
 /// map agrees.
-pub fn one_owner(g: &Group, broken: &mut Vec<String>) {
-    for (id, m) in &g.members {
-        m.assigned.iter().for_each(|(p, x)| assigned(g, id, p, x, broken));
-        m.pending.iter().for_each(|(p, x)| pending(g, id, p, x, broken));
+pub fn one_owner(group: &Group, broken: &mut Vec<String>) {
+    for (id, m) in &group.members {
+        m.assigned.iter().for_each(|(p, x)| assigned(group, id, p, x, broken));
+        m.pending.iter().for_each(|(p, x)| pending(group, id, p, x, broken));
     }
-    g.holds.iter().for_each(|(p, h)| held(g, p, h, broken));
-    let claimed = claims(g.members.iter()) + g.holds.len();
-    if claimed != g.owners.len() {
+    group.holds.iter().for_each(|(p, h)| held(group, p, h, broken));
+    let claimed = claims(group.members.iter()) + group.holds.len();
+    if claimed != group.owners.len() {
         broken.push(format!(
             "I1 one-owner: {claimed} partitions are claimed, the owner map has {}",
-            g.owners.len()
+            group.owners.len()
         ));
     }
 }
@@ -98,27 +98,39 @@ fn changed_owners(before: &Group, after: &Group, broken: &mut Vec<String>) {
     }
 }
 
-fn assigned(g: &Group, member: &MemberId, p: &Partition, x: &Grant, broken: &mut Vec<String>) {
-    agrees(g, p, member, x.token, OwnerState::Assigned, broken);
+fn assigned(
+    group: &Group,
+    member: &MemberId,
+    partition: &Partition,
+    grant: &Grant,
+    broken: &mut Vec<String>,
+) {
+    agrees(group, partition, member, grant.token, OwnerState::Assigned, broken);
 }
-fn pending(g: &Group, member: &MemberId, p: &Partition, x: &Pending, broken: &mut Vec<String>) {
-    agrees(g, p, member, x.grant.token, OwnerState::PendingRevocation, broken);
+fn pending(
+    group: &Group,
+    member: &MemberId,
+    partition: &Partition,
+    pending: &Pending,
+    broken: &mut Vec<String>,
+) {
+    agrees(group, partition, member, pending.grant.token, OwnerState::PendingRevocation, broken);
 }
-fn held(g: &Group, p: &Partition, h: &Hold, broken: &mut Vec<String>) {
-    agrees(g, p, &h.member, h.token, OwnerState::Held, broken);
+fn held(group: &Group, partition: &Partition, hold: &Hold, broken: &mut Vec<String>) {
+    agrees(group, partition, &hold.member, hold.token, OwnerState::Held, broken);
 }
 fn agrees(
-    g: &Group,
-    p: &Partition,
+    group: &Group,
+    partition: &Partition,
     member: &MemberId,
     token: FencingToken,
     state: OwnerState,
     broken: &mut Vec<String>,
 ) {
-    match g.owners.get(p) {
+    match group.owners.get(partition) {
         Some(o) if o.member == *member && o.token == token && o.state == state => {}
         other => broken.push(format!(
-            "I1 one-owner: {p} is {state:?} at {member} under token {}, but the owner map has \
+            "I1 one-owner: {partition} is {state:?} at {member} under token {}, but the owner map has \
              {other:?}",
             token.0
         )),
@@ -131,55 +143,67 @@ fn claims<'a>(members: impl Iterator<Item = (&'a MemberId, &'a Shared<Member>)>)
 }
 
 /// Whether the partition is assigned to, pending at or held for the member.
-fn has_claim(g: &Group, p: &Partition, member: &MemberId) -> bool {
-    let has = |m: &Shared<Member>| m.assigned.contains_key(p) || m.pending.contains_key(p);
-    g.members.get(member).is_some_and(has) || g.holds.get(p).is_some_and(|h| h.member == *member)
+fn has_claim(group: &Group, partition: &Partition, member: &MemberId) -> bool {
+    let has = |m: &Shared<Member>| {
+        m.assigned.contains_key(partition) || m.pending.contains_key(partition)
+    };
+    group.members.get(member).is_some_and(has)
+        || group.holds.get(partition).is_some_and(|h| h.member == *member)
 }
 
 /// I4 epochs: member epoch ≤ target epoch ≤ group epoch. The target epoch of an empty group equals
 /// its epoch, and no member has epoch 0.
-pub fn epochs(g: &Group, broken: &mut Vec<String>) {
-    group_epochs(g, broken);
-    g.members.iter().for_each(|(id, m)| member_epoch(g, id, m, broken));
+pub fn epochs(group: &Group, broken: &mut Vec<String>) {
+    group_epochs(group, broken);
+    group.members.iter().for_each(|(id, m)| member_epoch(group, id, m, broken));
 }
 
-fn group_epochs(g: &Group, broken: &mut Vec<String>) {
-    if g.target_epoch > g.epoch {
-        broken.push(format!("I4 epochs: target {} above group {}", g.target_epoch, g.epoch));
+fn group_epochs(group: &Group, broken: &mut Vec<String>) {
+    if group.target_epoch > group.epoch {
+        broken
+            .push(format!("I4 epochs: target {} above group {}", group.target_epoch, group.epoch));
     }
-    if g.members.is_empty() && g.target_epoch != g.epoch {
+    if group.members.is_empty() && group.target_epoch != group.epoch {
         broken.push(format!(
             "I4 epochs: an empty group has target {} and epoch {}",
-            g.target_epoch, g.epoch
+            group.target_epoch, group.epoch
         ));
     }
 }
 
-fn member_epoch(g: &Group, id: &MemberId, m: &Member, broken: &mut Vec<String>) {
-    let has_left = m.epoch == STATIC_LEAVE_EPOCH && m.instance_id.is_some() && m.pending.is_empty();
-    if m.epoch > g.target_epoch || (m.epoch <= 0 && !has_left) {
-        broken
-            .push(format!("I4 epochs: member {id} at {} with target {}", m.epoch, g.target_epoch));
+fn member_epoch(group: &Group, id: &MemberId, member: &Member, broken: &mut Vec<String>) {
+    let has_left = member.epoch == STATIC_LEAVE_EPOCH
+        && member.instance_id.is_some()
+        && member.pending.is_empty();
+    if member.epoch > group.target_epoch || (member.epoch <= 0 && !has_left) {
+        broken.push(format!(
+            "I4 epochs: member {id} at {} with target {}",
+            member.epoch, group.target_epoch
+        ));
     }
 }
 
 /// I1 one-owner for names: a key keeps its name while it has an owner, so the name cannot get a
 /// second number. Checks those of `partitions` that are keys.
-fn keys<'a>(g: &Group, partitions: impl Iterator<Item = &'a Partition>, broken: &mut Vec<String>) {
+fn keys<'a>(
+    group: &Group,
+    partitions: impl Iterator<Item = &'a Partition>,
+    broken: &mut Vec<String>,
+) {
     for p in partitions.filter(|p| p.topic.is_keys()) {
-        if g.key_of(p).is_none() && g.owners.contains_key(p) {
+        if group.key_of(p).is_none() && group.owners.contains_key(p) {
             broken.push(format!("I1 one-owner: {p} has an owner, but no name"));
         }
     }
-    if g.keys.is_some() && g.kind() != GroupKind::Consumer {
+    if group.keys.is_some() && group.kind() != GroupKind::Consumer {
         broken.push("a classic or streams group has keys".into());
     }
 }
 
 /// Checks that the parts of a classic group agree.
-pub fn classic_group(g: &Group, broken: &mut Vec<String>) {
-    let Some(c) = g.as_classic() else { return };
-    if !g.members.is_empty() || !g.owners.is_empty() || !g.holds.is_empty() {
+pub fn classic_group(group: &Group, broken: &mut Vec<String>) {
+    let Some(c) = group.as_classic() else { return };
+    if !group.members.is_empty() || !group.owners.is_empty() || !group.holds.is_empty() {
         broken.push("a classic group has members, owners or holds of the consumer protocol".into());
     }
     let empty = c.members.is_empty();

@@ -50,10 +50,10 @@ pub struct OpenSlot {
 }
 
 impl OpenSlot {
-    pub fn add(&mut self, id: &MemberId, m: &Shared<Member>, report: &Shared<LoadReport>) {
+    pub fn add(&mut self, id: &MemberId, member: &Shared<Member>, report: &Shared<LoadReport>) {
         let reports = self.reports.entry(id.clone()).or_default();
         reports.truncate(REPORTS_MAX - 1);
-        reports.insert(0, (m.clone(), report.clone()));
+        reports.insert(0, (member.clone(), report.clone()));
     }
 }
 

@@ -68,8 +68,8 @@ pub fn apply_entry(
     state.sequence += 1;
     state.time_ms = state.time_ms.max(entry.time_ms);
     for (id, first) in &entry.trimmed {
-        if let Some(g) = state.groups.get_mut(id) {
-            drop_history_before(id, Arc::make_mut(g), *first, history);
+        if let Some(group) = state.groups.get_mut(id) {
+            drop_history_before(id, Arc::make_mut(group), *first, history);
         }
     }
     // The batches of an entry share one token counter and were decided in any order. So each batch
@@ -91,44 +91,44 @@ pub fn apply_entry(
 
 fn apply_batch(
     state: &mut ShardState,
-    b: &Batch,
+    batch: &Batch,
     history_max: usize,
     history: &mut Vec<HistoryChange>,
 ) -> BatchOutcome {
-    let before = state.groups.get(&b.group).cloned();
-    if before.as_ref().map_or(0, |g| g.revision) != b.base_revision {
+    let before = state.groups.get(&batch.group).cloned();
+    if before.as_ref().map_or(0, |g| g.revision) != batch.base_revision {
         return BatchOutcome::Skipped;
     }
     let mut draft = before.clone();
     let mut last_token = state.last_token;
-    for r in &b.records {
+    for r in &batch.records {
         if let Err(v) = apply_record(&mut draft, r, &mut last_token) {
             // The group keeps its last valid state.
             state.revision += 1;
             let mut g = before.unwrap_or_default();
             let good = Arc::make_mut(&mut g);
             (good.revision, good.quarantined) = (state.revision, Some(v.to_string()));
-            state.groups.insert(b.group.clone(), g);
+            state.groups.insert(batch.group.clone(), g);
             return BatchOutcome::Quarantined(v.to_string());
         }
     }
     state.revision += 1;
     state.last_token = last_token;
     collect_history(
-        b,
+        batch,
         before.map_or(0..0, |g| g.history.first..g.history.next),
         state.revision,
         history,
     );
     match draft {
         None => {
-            state.groups.remove(&b.group);
+            state.groups.remove(&batch.group);
         }
         Some(mut g) => {
             let changed = Arc::make_mut(&mut g);
             (changed.revision, changed.changed_at_ms) = (state.revision, state.time_ms);
-            trim_history(&b.group, changed, history_max as u64, history);
-            state.groups.insert(b.group.clone(), g);
+            trim_history(&batch.group, changed, history_max as u64, history);
+            state.groups.insert(batch.group.clone(), g);
         }
     }
     BatchOutcome::Applied
@@ -137,16 +137,16 @@ fn apply_batch(
 /// Appends the history records of an applied batch. `kept` are the numbers of the records before
 /// it.
 fn collect_history(
-    b: &Batch,
+    batch: &Batch,
     mut kept: std::ops::Range<u64>,
     revision: u64,
     history: &mut Vec<HistoryChange>,
 ) {
-    for r in &b.records {
+    for r in &batch.records {
         match r {
             Record::Deleted => {
                 history.push(HistoryChange::Dropped {
-                    group: b.group.clone(),
+                    group: batch.group.clone(),
                     first: kept.start,
                     next: kept.end,
                 });
@@ -154,7 +154,7 @@ fn collect_history(
             }
             Record::History(h) => {
                 history.push(HistoryChange::Added {
-                    group: b.group.clone(),
+                    group: batch.group.clone(),
                     number: kept.end,
                     record: HistoryRecord { revision, ..(**h).clone() },
                 });
@@ -167,11 +167,11 @@ fn collect_history(
 
 fn drop_history_before(
     group: &GroupId,
-    g: &mut Group,
+    stored_group: &mut Group,
     first: u64,
     history: &mut Vec<HistoryChange>,
 ) {
-    let mark = &mut g.history;
+    let mark = &mut stored_group.history;
     let first = first.min(mark.next);
     if first > mark.first {
         history.push(HistoryChange::Dropped {
@@ -184,11 +184,21 @@ fn drop_history_before(
 }
 
 /// Drops the oldest records beyond `max`, and the times of members that are no longer in the group.
-fn trim_history(group: &GroupId, g: &mut Group, max: u64, history: &mut Vec<HistoryChange>) {
-    drop_history_before(group, g, g.history.next.saturating_sub(max), history);
-    let mark = &mut g.history;
-    if mark.named.len() > 2 * (g.members.len() + g.holds.len()) + 16 {
-        let holders: BTreeSet<&MemberId> = g.holds.values().map(|h| &h.member).collect();
-        mark.named.retain(|m, _| g.members.contains_key(m) || holders.contains(m));
+fn trim_history(
+    group: &GroupId,
+    stored_group: &mut Group,
+    max: u64,
+    history: &mut Vec<HistoryChange>,
+) {
+    drop_history_before(
+        group,
+        stored_group,
+        stored_group.history.next.saturating_sub(max),
+        history,
+    );
+    let mark = &mut stored_group.history;
+    if mark.named.len() > 2 * (stored_group.members.len() + stored_group.holds.len()) + 16 {
+        let holders: BTreeSet<&MemberId> = stored_group.holds.values().map(|h| &h.member).collect();
+        mark.named.retain(|m, _| stored_group.members.contains_key(m) || holders.contains(m));
     }
 }

@@ -18,10 +18,10 @@ pub enum Selection {
 
 impl Selection {
     /// Whether the group has more than `max` of these routes. Reads no more than that.
-    pub fn exceeds(&self, g: &Group, max: usize) -> bool {
+    pub fn exceeds(&self, group: &Group, max: usize) -> bool {
         match self {
-            Selection::Topic(topic) if topic.is_keys() => g.keys_count() > max,
-            Selection::Topic(topic) => owned_partitions(g, topic).nth(max).is_some(),
+            Selection::Topic(topic) if topic.is_keys() => group.keys_count() > max,
+            Selection::Topic(topic) => owned_partitions(group, topic).nth(max).is_some(),
             Selection::Key(_) | Selection::Partition(_) => false,
         }
     }
@@ -47,8 +47,11 @@ impl Selection {
     }
 }
 
-fn owned_partitions<'a>(g: &'a Group, topic: &'a TopicName) -> impl Iterator<Item = &'a Partition> {
-    let owned = g.owners.iter_from(&Partition::new(topic.clone(), 0)).map(|(p, _)| p);
+fn owned_partitions<'a>(
+    group: &'a Group,
+    topic: &'a TopicName,
+) -> impl Iterator<Item = &'a Partition> {
+    let owned = group.owners.iter_from(&Partition::new(topic.clone(), 0)).map(|(p, _)| p);
     owned.take_while(move |p| p.topic == *topic)
 }
 
@@ -75,17 +78,20 @@ pub struct Routes {
 }
 
 impl Routes {
-    pub fn of(g: &Group, selection: &Selection) -> Routes {
+    pub fn of(group: &Group, selection: &Selection) -> Routes {
         let partitions: Vec<Partition> = match selection {
-            Selection::Topic(topic) if topic.is_keys() => {
-                g.keys.iter().flat_map(|table| table.live_numbers()).map(key_partition).collect()
-            }
-            Selection::Topic(topic) => owned_partitions(g, topic).cloned().collect(),
-            Selection::Key(name) => g.number_of(name).map(key_partition).into_iter().collect(),
+            Selection::Topic(topic) if topic.is_keys() => group
+                .keys
+                .iter()
+                .flat_map(|table| table.live_numbers())
+                .map(key_partition)
+                .collect(),
+            Selection::Topic(topic) => owned_partitions(group, topic).cloned().collect(),
+            Selection::Key(name) => group.number_of(name).map(key_partition).into_iter().collect(),
             Selection::Partition(p) => vec![p.clone()],
         };
-        let routes = partitions.iter().filter_map(|p| route(g, p)).collect();
-        Routes { revision: g.revision, is_complete: true, routes, removed: Vec::new() }
+        let routes = partitions.iter().filter_map(|p| route(group, p)).collect();
+        Routes { revision: group.revision, is_complete: true, routes, removed: Vec::new() }
     }
 
     /// What has changed from `old` to `new`. Reads only what the two do not share.
@@ -140,33 +146,33 @@ pub fn differ_widely(old: &Group, new: &Group, max: usize) -> bool {
 }
 
 /// None for a key that does not exist.
-fn route(g: &Group, p: &Partition) -> Option<Route> {
-    let key = match p.topic.is_keys() {
-        true => Some(g.keys.as_ref()?.live(p.partition)?.name.clone()),
+fn route(group: &Group, partition: &Partition) -> Option<Route> {
+    let key = match partition.topic.is_keys() {
+        true => Some(group.keys.as_ref()?.live(partition.partition)?.name.clone()),
         false => None,
     };
-    let serving = g.serving_member(p);
+    let serving = group.serving_member(partition);
     Some(Route {
-        partition: p.partition,
+        partition: partition.partition,
         key,
         member: serving.map(|(id, _)| id.clone()),
         address: serving.and_then(|(_, m)| m.client.address.clone()),
-        is_suspended: g.suspension(p).is_some(),
+        is_suspended: group.suspension(partition).is_some(),
     })
 }
 
-/// The partitions of `g` whose routes may differ in `other`.
-fn candidates<'a>(g: &'a Group, other: &'a Group) -> impl Iterator<Item = Partition> + 'a {
+/// The partitions of `group` whose routes may differ in `other`.
+fn candidates<'a>(group: &'a Group, other: &'a Group) -> impl Iterator<Item = Partition> + 'a {
     static NO_KEYS: std::sync::LazyLock<KeyTable> = std::sync::LazyLock::new(KeyTable::default);
     let table = |g: &'a Group| g.keys.as_deref().unwrap_or(&NO_KEYS);
-    let changed = table(g).all().changed_since(table(other).all()).map(|(number, _)| *number);
-    let suspended = table(g).suspended.changed_since(&table(other).suspended);
+    let changed = table(group).all().changed_since(table(other).all()).map(|(number, _)| *number);
+    let suspended = table(group).suspended.changed_since(&table(other).suspended);
     let keys = changed.chain(suspended.map(|(number, _)| *number)).map(key_partition);
     let reach = |m: &'a Member| (&m.client.address, m.epoch == STATIC_LEAVE_EPOCH);
-    let moved_members = g
+    let moved_members = group
         .members
         .changed_since(&other.members)
         .filter(move |(id, m)| other.members.get(id).is_some_and(|o| reach(o) != reach(m)));
     let of_members = moved_members.flat_map(|(_, m)| m.grants().map(|(p, ..)| p));
-    g.owners.changed_since(&other.owners).map(|(p, _)| p).chain(of_members).cloned().chain(keys)
+    group.owners.changed_since(&other.owners).map(|(p, _)| p).chain(of_members).cloned().chain(keys)
 }

@@ -160,9 +160,9 @@ impl Shard {
     /// The groups with partitions that stand still because their members are silent, or one of
     /// them. Only the leader knows them: on other nodes the result is empty.
     pub fn silent_groups(&self, only: Option<&GroupId>, now: Now) -> BTreeMap<GroupId, Silence> {
-        let Some(l) = &self.leader_state else { return BTreeMap::new() };
+        let Some(leader) = &self.leader_state else { return BTreeMap::new() };
         let silence = |(id, g): (&GroupId, &Arc<Group>)| {
-            Some((id.clone(), group_silence(g, &l.timing(id, now.mono_ms))?))
+            Some((id.clone(), group_silence(g, &leader.timing(id, now.mono_ms))?))
         };
         match only {
             Some(id) => self.state.groups.get_key_value(id).and_then(silence).into_iter().collect(),
@@ -187,8 +187,8 @@ impl Shard {
     }
     /// Stops one of the leader's timers, for replays of Kafka's recordings.
     pub fn cancel_timer(&mut self, group: &GroupId, timer: &Timer) {
-        if let Some(l) = &mut self.leader_state {
-            l.timers.cancel(group, timer);
+        if let Some(leader) = &mut self.leader_state {
+            leader.timers.cancel(group, timer);
         }
     }
 }

@@ -80,14 +80,22 @@ impl Timer {
     }
 
     /// The timer that limits a pending revocation, and its full length.
-    pub fn revocation(id: &MemberId, m: &Member, p: &Partition, x: &Pending) -> (Timer, Millis) {
+    pub fn revocation(
+        id: &MemberId,
+        stored_member: &Member,
+        partition: &Partition,
+        pending: &Pending,
+    ) -> (Timer, Millis) {
         let member = id.clone();
-        match m.taken(p) {
+        match stored_member.taken(partition) {
             // The last lease for the partition expires within one enforced session.
-            Some(taken) => (Timer::ReleaseTaken { member, at: taken.at }, m.session_enforced_ms),
-            None => {
-                (Timer::ExpireRebalance { member, revoked_at: x.revoked_at }, m.revocation_ms())
+            Some(taken) => {
+                (Timer::ReleaseTaken { member, at: taken.at }, stored_member.session_enforced_ms)
             }
+            None => (
+                Timer::ExpireRebalance { member, revoked_at: pending.revoked_at },
+                stored_member.revocation_ms(),
+            ),
         }
     }
 

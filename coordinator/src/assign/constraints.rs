@@ -28,7 +28,7 @@ pub(super) enum Access {
 #[derive(Clone)]
 pub(super) struct Constraints<'a> {
     pub input: &'a AssignmentInput,
-    pub g: &'a Group,
+    pub group: &'a Group,
     pub checkup: &'a Checkup,
     pub findings: Findings,
     /// The working partition that this target moves although starts fail.
@@ -38,17 +38,18 @@ pub(super) struct Constraints<'a> {
 
 impl AssignmentInput {
     /// Whether a member with `count` partitions may get another one.
-    pub(super) fn has_room(&self, m: &MemberId, count: usize) -> bool {
-        self.maximums.get(m).is_none_or(|max| count < *max)
+    pub(super) fn has_room(&self, member_id: &MemberId, count: usize) -> bool {
+        self.maximums.get(member_id).is_none_or(|max| count < *max)
     }
 
-    pub(super) fn subscribes(&self, m: &MemberId, p: &Partition) -> bool {
-        self.subscriptions.get(m).is_some_and(|topics| topics.contains(&p.topic))
+    pub(super) fn subscribes(&self, member_id: &MemberId, partition: &Partition) -> bool {
+        self.subscriptions.get(member_id).is_some_and(|topics| topics.contains(&partition.topic))
     }
 
     /// Whether the member asks for the partition. That is enough to prepare it.
-    pub(super) fn accepts(&self, m: &MemberId, p: &Partition) -> bool {
-        self.subscribes(m, p) && self.given_up.get(m).is_none_or(|all| !all.contains(p))
+    pub(super) fn accepts(&self, member_id: &MemberId, partition: &Partition) -> bool {
+        self.subscribes(member_id, partition)
+            && self.given_up.get(member_id).is_none_or(|all| !all.contains(partition))
     }
 }
 
@@ -61,31 +62,32 @@ impl<'a> Constraints<'a> {
     }
 
     /// Whether the member may take the partition, if it has room.
-    pub fn access(&self, id: &MemberId, p: &Partition, has_capacity: bool) -> Access {
-        let (g, m) = (self.g, self.g.members.get(id));
-        if !self.input.subscribes(id, p) {
-            let has_it =
-                g.serving_member(p).is_some_and(|(o, m)| o == id && g.subscribes(m, &p.topic));
+    pub fn access(&self, id: &MemberId, partition: &Partition, has_capacity: bool) -> Access {
+        let (g, m) = (self.group, self.group.members.get(id));
+        if !self.input.subscribes(id, partition) {
+            let has_it = g
+                .serving_member(partition)
+                .is_some_and(|(o, m)| o == id && g.subscribes(m, &partition.topic));
             return if has_it { Access::Draining } else { Access::Never };
         }
-        let owner = self.owner(p);
-        let doubt = self.findings.doubts.get(id).filter(|_| !is_promised(g, id, p));
+        let owner = self.owner(partition);
+        let doubt = self.findings.doubts.get(id).filter(|_| !is_promised(g, id, partition));
         let is_distrusted = doubt.is_some_and(|doubt| *doubt != Doubt::Failed);
         let is_unsafe = owner.filter(|owner| *owner != id).is_some_and(|owner| {
             is_distrusted
                 || doubt.is_some() && !g.members[owner].draining
                 // Staging holds back the moves to members that prepare.
-                || m.is_some_and(|m| !m.profile.prepares && !self.may_stop(m, p))
+                || m.is_some_and(|m| !m.profile.prepares && !self.may_stop(m, partition))
         });
-        let would_get_strikes =
-            doubt == Some(&Doubt::Probation) && self.failure(p).is_some_and(|x| x.is_widespread);
-        let has_given_up = !self.input.accepts(id, p) && owner != Some(id);
+        let would_get_strikes = doubt == Some(&Doubt::Probation)
+            && self.failure(partition).is_some_and(|x| x.is_widespread);
+        let has_given_up = !self.input.accepts(id, partition) && owner != Some(id);
         // A move that can wait is harmless, and shows when the member has recovered.
         let would_fail = owner.is_none() && self.findings.idle.contains(id)
-            || has_given_up && self.failure(p).is_some_and(|x| x.has_had_turn(id));
+            || has_given_up && self.failure(partition).is_some_and(|x| x.has_had_turn(id));
         if is_unsafe || would_get_strikes {
             Access::Unsafe
-        } else if would_fail && !m.is_some_and(|m| m.assigned.contains_key(p)) {
+        } else if would_fail && !m.is_some_and(|m| m.assigned.contains_key(partition)) {
             Access::LastChoice
         } else if has_given_up {
             Access::GivenUp
@@ -106,73 +108,87 @@ impl<'a> Constraints<'a> {
     /// Whether the member, which has `count` partitions, may be a standby for the topic. In a crash
     /// loop, the keys that a member on probation prepares would get strikes.
     pub fn may_stand_by(&self, id: &MemberId, topic: &TopicName, count: usize) -> bool {
-        self.g.members.get(id).is_some_and(|m| m.profile.prepares && !m.draining)
+        self.group.members.get(id).is_some_and(|m| m.profile.prepares && !m.draining)
             && self.input.subscriptions.get(id).is_some_and(|topics| topics.contains(topic))
             && self.input.has_room(id, count)
             && self.findings.doubts.get(id) != Some(&Doubt::Probation)
     }
 
     /// Whether a prepared member may work on the partition until its next owner is prepared.
-    pub fn may_stand_in(&self, id: &MemberId, p: &Partition) -> bool {
+    pub fn may_stand_in(&self, id: &MemberId, partition: &Partition) -> bool {
         self.findings.doubts.get(id) < Some(&Doubt::Broken)
-            && self.failure(p).is_none_or(|stall| stall.member != *id && !stall.is_widespread)
+            && self
+                .failure(partition)
+                .is_none_or(|stall| stall.member != *id && !stall.is_widespread)
     }
 
-    pub fn given_up_until(&self, id: &MemberId, p: &Partition) -> Option<u64> {
-        Some(self.g.members.get(id)?.statements()?.given_up.get(p)?.until_ms)
+    pub fn given_up_until(&self, id: &MemberId, partition: &Partition) -> Option<u64> {
+        Some(self.group.members.get(id)?.statements()?.given_up.get(partition)?.until_ms)
     }
 
     /// The member whose work on the partition is protected.
-    pub fn owner(&self, p: &Partition) -> Option<&'a MemberId> {
-        staying_owner(self.g, self.checkup, p)
+    pub fn owner(&self, partition: &Partition) -> Option<&'a MemberId> {
+        staying_owner(self.group, self.checkup, partition)
     }
 
-    pub fn failure(&self, p: &Partition) -> Option<&'a Stall> {
-        self.checkup.health.stall(self.g, p).filter(|stall| stall.counts_as_failure())
+    pub fn failure(&self, partition: &Partition) -> Option<&'a Stall> {
+        self.checkup.health.stall(self.group, partition).filter(|stall| stall.counts_as_failure())
     }
 
     /// A Kafka member would never report how the start went.
-    fn needs_probe(&self, to: &Member, p: &Partition) -> bool {
+    fn needs_probe(&self, to: &Member, partition: &Partition) -> bool {
         let is_part = |probe: &Partition| {
-            probe.partition == p.partition && (self.keeps_numbers_together || probe == p)
+            probe.partition == partition.partition
+                && (self.keeps_numbers_together || probe == partition)
         };
         self.findings.probes.is_some()
             && !to.is_kafka()
-            && !to.assigned.contains_key(p)
-            && self.owner(p).is_some()
-            && self.failure(p).is_none()
+            && !to.assigned.contains_key(partition)
+            && self.owner(partition).is_some()
+            && self.failure(partition).is_none()
             && !self.probe.as_ref().is_some_and(is_part)
     }
 
-    fn may_stop(&self, to: &Member, p: &Partition) -> bool {
-        self.findings.probes != Some(0) || !self.needs_probe(to, p)
+    fn may_stop(&self, to: &Member, partition: &Partition) -> bool {
+        self.findings.probes != Some(0) || !self.needs_probe(to, partition)
     }
 
-    /// Whether the work on `p` may stop for a move to this member. If so, the move counts.
-    pub fn try_stop(&mut self, to: &Member, p: &Partition) -> bool {
-        let may_stop = self.may_stop(to, p);
-        if may_stop && self.needs_probe(to, p) {
-            (self.findings.probes, self.probe) = (Some(0), Some(p.clone()));
+    /// Whether the work on `partition` may stop for a move to this member. If so, the move counts.
+    pub fn try_stop(&mut self, to: &Member, partition: &Partition) -> bool {
+        let may_stop = self.may_stop(to, partition);
+        if may_stop && self.needs_probe(to, partition) {
+            (self.findings.probes, self.probe) = (Some(0), Some(partition.clone()));
         }
         may_stop
     }
 }
 
 /// The member that works on the partition, and can continue to do so.
-pub fn staying_owner<'a>(g: &'a Group, checkup: &Checkup, p: &Partition) -> Option<&'a MemberId> {
-    working_owner(g, checkup, p).filter(|id| g.members[*id].stays())
+pub fn staying_owner<'a>(
+    group: &'a Group,
+    checkup: &Checkup,
+    partition: &Partition,
+) -> Option<&'a MemberId> {
+    working_owner(group, checkup, partition).filter(|id| group.members[*id].stays())
 }
 
 /// An owner that is loading or failing has no work to protect.
-pub fn working_owner<'a>(g: &'a Group, checkup: &Checkup, p: &Partition) -> Option<&'a MemberId> {
-    g.working_member(p).filter(|_| !checkup.is_stalled(g, p))
+pub fn working_owner<'a>(
+    group: &'a Group,
+    checkup: &Checkup,
+    partition: &Partition,
+) -> Option<&'a MemberId> {
+    group.working_member(partition).filter(|_| !checkup.is_stalled(group, partition))
 }
 
 /// Whether the member has the partition, returns to it as a static member, or prepares it for an
 /// owner that is shutting down and has no time for a second preparation.
-fn is_promised(g: &Group, id: &MemberId, p: &Partition) -> bool {
-    let m = &g.members[id];
-    m.assigned.contains_key(p)
-        || m.instance_id.is_some() && g.targets(id, p) && !g.owners.contains_key(p)
-        || m.upcoming.moves.contains_key(p) && g.serving_member(p).is_none_or(|(_, o)| !o.stays())
+fn is_promised(group: &Group, id: &MemberId, partition: &Partition) -> bool {
+    let member = &group.members[id];
+    member.assigned.contains_key(partition)
+        || member.instance_id.is_some()
+            && group.targets(id, partition)
+            && !group.owners.contains_key(partition)
+        || member.upcoming.moves.contains_key(partition)
+            && group.serving_member(partition).is_none_or(|(_, o)| !o.stays())
 }

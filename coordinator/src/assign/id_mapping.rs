@@ -98,10 +98,10 @@ fn previous(
 }
 
 /// The position of a partition in its topic. None if it cannot exist.
-fn index_of(input: &AssignmentInput, p: &Partition) -> Option<usize> {
-    match p.topic.is_keys() {
-        true => input.key_numbers.binary_search(&p.partition).ok(),
-        false => usize::try_from(p.partition).ok(),
+fn index_of(input: &AssignmentInput, partition: &Partition) -> Option<usize> {
+    match partition.topic.is_keys() {
+        true => input.key_numbers.binary_search(&partition.partition).ok(),
+        false => usize::try_from(partition.partition).ok(),
     }
 }
 

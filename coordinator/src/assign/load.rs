@@ -66,7 +66,7 @@ pub struct Measurements {
 
 /// A group with its loads, in the numbers of its [`GroupSpec`].
 pub struct Weighed<'a> {
-    g: &'a Group,
+    group: &'a Group,
     input: &'a AssignmentInput,
     measurements: &'a Measurements,
     pub partitions: Vec<Partition>,
@@ -87,10 +87,11 @@ pub struct Explanation {
 
 impl<'a> Weighed<'a> {
     /// None if nothing is known of the group's load.
-    pub fn of(g: &'a Group, input: &'a AssignmentInput, of: &'a Measurements) -> Option<Self> {
+    pub fn of(group: &'a Group, input: &'a AssignmentInput, of: &'a Measurements) -> Option<Self> {
         let partitions: Vec<Partition> = id_mapping::partitions(input).collect();
         let weight = |p| input.weights.get(p).map_or(1, |weight| (*weight).max(1));
-        let weighted: Vec<_> = partitions.iter().map(|p| (LoadId::of(g, p), weight(p))).collect();
+        let weighted: Vec<_> =
+            partitions.iter().map(|p| (LoadId::of(group, p), weight(p))).collect();
         let members: Vec<&MemberId> = input.subscriptions.keys().collect();
         let stated = |m: &&MemberId| input.capacities.get(*m).map_or(1.0, |c| *c as f32);
         let mut capacities: Vec<f32> = members.iter().map(stated).collect();
@@ -99,13 +100,13 @@ impl<'a> Weighed<'a> {
             return None;
         }
         let history = &of.measured.history;
-        let shares = Shares::of(history, g.target_inputs.load.as_deref(), &weighted, count)?;
+        let shares = Shares::of(history, group.target_inputs.load.as_deref(), &weighted, count)?;
         let limits: Vec<Option<f32>> = members.iter().map(|m| history.limit_of(m)).collect();
         apply_limits(&mut capacities, &limits, shares.recent.iter().sum());
         let mean = capacities.iter().sum::<f32>() / count as f32;
         capacities.iter_mut().for_each(|c| *c /= mean);
         let ids = weighted.into_iter().map(|(id, _)| id).collect();
-        Some(Self { g, input, measurements: of, partitions, ids, members, capacities, shares })
+        Some(Self { group, input, measurements: of, partitions, ids, members, capacities, shares })
     }
 
     /// The member of each partition in the previous target, with planned moves done.
@@ -151,7 +152,11 @@ impl<'a> Weighed<'a> {
     }
 
     /// Also returns the measured costs.
-    pub(super) fn assign(&self, spec: &GroupSpec, c: &Constraints) -> (Owners, Loads, Explanation) {
+    pub(super) fn assign(
+        &self,
+        spec: &GroupSpec,
+        constraints: &Constraints,
+    ) -> (Owners, Loads, Explanation) {
         let sizes: Vec<f32> = self.shares.rows.iter().map(|row| self.shares.mean(row)).collect();
         let mean_size = sizes.iter().sum::<f32>() / sizes.len() as f32;
         let costs = Loads {
@@ -164,11 +169,11 @@ impl<'a> Weighed<'a> {
             return (owners, costs, Explanation::default());
         }
         let numbers: BTreeMap<&MemberId, u32> = self.members.iter().copied().zip(0..).collect();
-        let price = self.g.config.move_price.0 as f32 / 100.0;
+        let price = self.group.config.move_price.0 as f32 / 100.0;
         let candidates = self.candidates(spec, &numbers, &sizes, mean_size, price);
         let present: Vec<_> =
             owners.0.iter().map(|m| (*m != UNASSIGNED).then_some(*m as usize)).collect();
-        let mut receivers = self.receivers(c);
+        let mut receivers = self.receivers(constraints);
         let stalled = self.stalled(&present, &self.shares.newest);
         receivers.iter_mut().zip(stalled).for_each(|(r, is_stalled)| r.takes &= !is_stalled);
         let rows = self.member_rows(present.into_iter());
@@ -201,7 +206,7 @@ impl<'a> Weighed<'a> {
         let mut prepared: BTreeMap<&Partition, (u32, bool)> = BTreeMap::new();
         let mut given_up: BTreeMap<&Partition, Vec<u32>> = BTreeMap::new();
         for (id, number) in numbers {
-            for (p, _, is_standby) in self.g.members[*id].upcoming.iter() {
+            for (p, _, is_standby) in self.group.members[*id].upcoming.iter() {
                 let entry = prepared.entry(p).or_insert((UNASSIGNED, false));
                 if is_standby { entry.0 = *number } else { entry.1 = true }
             }
@@ -221,28 +226,42 @@ impl<'a> Weighed<'a> {
         topics.map(candidate).collect()
     }
 
-    fn receivers(&self, c: &Constraints) -> Vec<Receiver> {
+    fn receivers(&self, constraints: &Constraints) -> Vec<Receiver> {
         // After a restore, revisions are ahead of the clock. Such members count as old.
         let wall_ms = self.measurements.wall_ms;
-        let age = |m: &MemberId| age_ms(self.g.members[m].joined_at, wall_ms).unwrap_or(u64::MAX);
+        let age =
+            |m: &MemberId| age_ms(self.group.members[m].joined_at, wall_ms).unwrap_or(u64::MAX);
         let newcomers = self.members.iter().filter(|m| age(m) < WAIT_MS).count();
         let may_wait = 4 * newcomers <= self.members.len();
         let receiver = |(m, capacity): (&&MemberId, &f32)| Receiver {
             capacity: *capacity,
-            takes: *capacity > 0.0 && !(may_wait && age(m) < WAIT_MS) && c.is_trusted(m),
+            takes: *capacity > 0.0 && !(may_wait && age(m) < WAIT_MS) && constraints.is_trusted(m),
             rate: if age(m) < FILL_MS { CHEAP } else { 1.0 },
             max: self.input.maximums.get(*m).copied().unwrap_or(usize::MAX),
         };
         self.members.iter().zip(&self.capacities).map(receiver).collect()
     }
 
-    fn named(&self, x: &Move, size: f32) -> LoadMove {
+    fn named(&self, planned: &Move, size: f32) -> LoadMove {
         let member = |m: u32| Some(self.members[m as usize]);
-        let moved = Moved::new(self.g, &self.partitions[x.partition], member(x.from), member(x.to));
+        let moved = Moved::new(
+            self.group,
+            &self.partitions[planned.partition],
+            member(planned.from),
+            member(planned.to),
+        );
         let per = |m: u32| size / self.capacities[m as usize];
-        let (from, to) =
-            ((x.from_load, x.from_load - per(x.from)), (x.to_load, x.to_load + per(x.to)));
-        LoadMove { moved, size, from, to, gain_percent: (100.0 * x.gain / x.price) as u32 }
+        let (from, to) = (
+            (planned.from_load, planned.from_load - per(planned.from)),
+            (planned.to_load, planned.to_load + per(planned.to)),
+        );
+        LoadMove {
+            moved,
+            size,
+            from,
+            to,
+            gain_percent: (100.0 * planned.gain / planned.price) as u32,
+        }
     }
 }
 

@@ -127,25 +127,25 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// A member in a zone of `p` with fewer partitions than the owner.
-    fn lighter(&self, p: usize, owner: u32) -> Option<u32> {
+    /// A member in a zone of `partition` with fewer partitions than the owner.
+    fn lighter(&self, partition: usize, owner: u32) -> Option<u32> {
         let limit = self.sizes[owner as usize];
         let in_zone = |zone: usize| {
             self.by_load[zone]
                 .iter()
                 .take(LOOK_MAX)
                 .take_while(|(size, _)| *size < limit)
-                .find(|(_, m)| self.may_have(*m, p))
+                .find(|(_, m)| self.may_have(*m, partition))
         };
-        self.zones_near(p).filter_map(in_zone).min().map(|(_, m)| *m)
+        self.zones_near(partition).filter_map(in_zone).min().map(|(_, m)| *m)
     }
 
-    /// A partition that `owner` can receive in exchange for `p` without a disadvantage. Prefers one
+    /// A partition that `owner` can receive in exchange for `partition` without a disadvantage. Prefers one
     /// that also gets into its zone, then one that has already moved.
-    fn partner(&self, p: usize, owner: u32) -> Option<usize> {
+    fn partner(&self, partition: usize, owner: u32) -> Option<usize> {
         let home = self.zones.of_member[owner as usize];
         for gain_both in [true, false] {
-            for zone in self.zones_near(p) {
+            for zone in self.zones_near(partition) {
                 let there = if zone + 1 == self.by_load.len() { NO_ZONE } else { zone as u32 };
                 for set in 0..self.zones.sets.len() as u32 {
                     let (here_near, there_near) =
@@ -153,8 +153,9 @@ impl<'a> Exchange<'a> {
                     if there_near && !here_near || gain_both != (here_near && !there_near) {
                         continue;
                     }
-                    let fits =
-                        |q: &usize| self.may_have(owner, *q) && self.may_have(self.owners[*q], p);
+                    let fits = |q: &usize| {
+                        self.may_have(owner, *q) && self.may_have(self.owners[*q], partition)
+                    };
                     if let Some(q) = self.pools.candidates(zone, set).take(LOOK_MAX).find(fits) {
                         return Some(q);
                     }
@@ -164,8 +165,8 @@ impl<'a> Exchange<'a> {
         None
     }
 
-    fn give(&mut self, p: usize, to: u32) {
-        let from = self.owners[p];
+    fn give(&mut self, partition: usize, to: u32) {
+        let from = self.owners[partition];
         for (member, change) in [(from, -1), (to, 1)] {
             let zone = self.zone_of(member);
             let size = &mut self.sizes[member as usize];
@@ -173,17 +174,17 @@ impl<'a> Exchange<'a> {
             *size = size.saturating_add_signed(change);
             self.by_load[zone].insert((*size, member));
         }
-        self.pools.take(p);
-        self.owners[p] = to;
-        self.pools.put(p, self.pool_of(p));
+        self.pools.take(partition);
+        self.owners[partition] = to;
+        self.pools.put(partition, self.pool_of(partition));
     }
 
     /// The zone of the owner, the zones of the partition, and whether the owner had it before.
-    fn pool_of(&self, p: usize) -> (usize, u32, bool) {
+    fn pool_of(&self, partition: usize) -> (usize, u32, bool) {
         (
-            self.zone_of(self.owners[p]),
-            self.zones.set_of[p],
-            self.owners[p] == self.group.previous()[p],
+            self.zone_of(self.owners[partition]),
+            self.zones.set_of[partition],
+            self.owners[partition] == self.group.previous()[partition],
         )
     }
 
@@ -195,14 +196,14 @@ impl<'a> Exchange<'a> {
     }
 
     /// The zones in which a partition with zones is near.
-    fn zones_near(&self, p: usize) -> impl Iterator<Item = usize> + '_ {
-        self.zones.sets[self.zones.set_of[p] as usize]
+    fn zones_near(&self, partition: usize) -> impl Iterator<Item = usize> + '_ {
+        self.zones.sets[self.zones.set_of[partition] as usize]
             .iter()
             .map(|z| *z as usize)
             .chain([self.by_load.len() - 1])
     }
 
-    fn may_have(&self, member: u32, p: usize) -> bool {
-        self.group.is_homogeneous() || self.group.subscribes(member, self.topic_of[p])
+    fn may_have(&self, member: u32, partition: usize) -> bool {
+        self.group.is_homogeneous() || self.group.subscribes(member, self.topic_of[partition])
     }
 }

@@ -33,28 +33,29 @@ pub(super) struct Proposal<'a> {
 
 /// Returns the target, and notes in `inputs` what it leaves undone.
 pub(super) fn repair(
-    c: &mut Constraints,
+    constraints: &mut Constraints,
     proposal: &Proposal,
     inputs: &mut TargetInputs,
 ) -> Assignment {
-    if c.are_absent() {
-        return id_mapping::named(c.input, &proposal.owners);
+    if constraints.are_absent() {
+        return id_mapping::named(constraints.input, &proposal.owners);
     }
     let is_held_back = |id: &&_| {
-        let has_given_up = c.input.given_up.contains_key(*id);
-        has_given_up || c.findings.probes.is_some() || !c.is_trusted(id)
+        let has_given_up = constraints.input.given_up.contains_key(*id);
+        has_given_up || constraints.findings.probes.is_some() || !constraints.is_trusted(id)
     };
-    inputs.passed_over = c.input.subscriptions.keys().filter(is_held_back).cloned().collect();
-    let (tally, mut parts) = Tally::new(c, proposal);
+    inputs.passed_over =
+        constraints.input.subscriptions.keys().filter(is_held_back).cloned().collect();
+    let (tally, mut parts) = Tally::new(constraints, proposal);
     // Only topics with equal partition counts are co-partitioned.
-    let unit_of = |x: &Part| match c.keeps_numbers_together {
-        true => (x.p.partition as usize, c.input.topics[&x.p.topic], x.wanted),
+    let unit_of = |x: &Part| match constraints.keeps_numbers_together {
+        true => (x.p.partition as usize, constraints.input.topics[&x.p.topic], x.wanted),
         false => (x.index, 0, 0),
     };
     parts.sort_by_cached_key(unit_of);
     let units: Vec<Unit> = parts.chunk_by(|a, b| unit_of(a) == unit_of(b)).collect();
     let start = |keeps_plans| Repair {
-        c: c.clone(),
+        constraints: constraints.clone(),
         proposal,
         placed: vec![Vec::new(); tally.members.len()],
         tally: tally.clone(),
@@ -64,7 +65,7 @@ pub(super) fn repair(
         has_moves_left: false,
     };
     if start(true).is_needless(&units) {
-        return id_mapping::named(c.input, &proposal.owners);
+        return id_mapping::named(constraints.input, &proposal.owners);
     }
     let mut repair = start(true).run(&units);
     if !repair.unplaced.is_empty()
@@ -75,16 +76,16 @@ pub(super) fn repair(
     repair.note_undone(inputs);
     let named = repair.tally.members.iter().zip(&repair.placed).filter_map(|(member, units)| {
         let own = units.iter().copied().flatten().map(|x| x.p.clone()).collect();
-        (!units.is_empty() || c.input.subscriptions.contains_key(member.id))
+        (!units.is_empty() || constraints.input.subscriptions.contains_key(member.id))
             .then(|| (member.id.clone(), own))
     });
     let target = named.collect();
-    *c = repair.c;
+    *constraints = repair.constraints;
     target
 }
 
 struct Repair<'a, 'b> {
-    c: Constraints<'a>,
+    constraints: Constraints<'a>,
     proposal: &'b Proposal<'b>,
     tally: Tally<'a>,
     /// The units of each member.
@@ -109,12 +110,12 @@ enum Claim {
     IsGivenUp,
 }
 
-fn is_previous(m: usize, unit: Unit) -> bool {
-    unit.iter().any(|x| x.previous == Some(m))
+fn is_previous(member: usize, unit: Unit) -> bool {
+    unit.iter().any(|x| x.previous == Some(member))
 }
 
-fn is_working(m: usize, unit: Unit) -> bool {
-    unit.iter().any(|x| x.working == Some(m))
+fn is_working(member: usize, unit: Unit) -> bool {
+    unit.iter().any(|x| x.working == Some(member))
 }
 
 impl<'b> Repair<'_, 'b> {
@@ -150,23 +151,23 @@ impl<'b> Repair<'_, 'b> {
     }
 
     /// A partition that fails everywhere does not drag the rest of its unit along.
-    fn access(&self, m: usize, unit: Unit) -> Access {
-        let member = &self.tally.members[m];
+    fn access(&self, index: usize, unit: Unit) -> Access {
+        let member = &self.tally.members[index];
         // Such a member loses its units by evening out, which respects the limit on moves.
         let has_capacity =
-            member.traits.capacity > 0 || is_previous(m, unit) && !self.proposal.is_priced;
+            member.traits.capacity > 0 || is_previous(index, unit) && !self.proposal.is_priced;
         let rank = |x: &Part| (x.is_widespread, x.working.is_none());
         let is_hopeless = |x: &Part| x.is_widespread && unit.iter().any(|y| rank(y) < rank(x));
-        let of_part = |x: &Part| match self.c.access(member.id, &x.p, has_capacity) {
+        let of_part = |x: &Part| match self.constraints.access(member.id, &x.p, has_capacity) {
             access if access != Access::Never && is_hopeless(x) => Access::Yes,
             access => access,
         };
         unit.iter().map(of_part).max().unwrap_or(Access::Never)
     }
 
-    fn is_far(&self, m: usize, unit: Unit) -> bool {
-        let zones = self.proposal.zones.filter(|zones| m < zones.of_member.len());
-        zones.is_some_and(|zones| !zones.near(m as u32, unit[0].index))
+    fn is_far(&self, member: usize, unit: Unit) -> bool {
+        let zones = self.proposal.zones.filter(|zones| member < zones.of_member.len());
+        zones.is_some_and(|zones| !zones.near(member as u32, unit[0].index))
     }
 
     /// Where the unit goes regardless of costs. The assignor's move stands if its reason is a zone or
@@ -189,7 +190,8 @@ impl<'b> Repair<'_, 'b> {
     fn turn(&self, unit: Unit, home: Option<usize>) -> impl Ord + use<> {
         let places = || unit.iter().map(|x| x.working.or(x.previous));
         let is_given_up = |x: &Part| {
-            let is_wanted = |m: usize| self.c.input.accepts(self.tally.members[m].id, &x.p);
+            let is_wanted =
+                |m: usize| self.constraints.input.accepts(self.tally.members[m].id, &x.p);
             x.is_failing && x.working.is_none() && !x.previous.is_some_and(is_wanted)
         };
         let claim = match places().flatten().next() {
@@ -207,29 +209,33 @@ impl<'b> Repair<'_, 'b> {
         (claim, home.is_none(), is_cleared, heaviest_first)
     }
 
-    fn put(&mut self, m: usize, unit: Unit<'b>) {
-        debug_assert!(self.tally.has_room(m, unit) && self.access(m, unit) != Access::Never);
-        let to = self.c.g.members.get(self.tally.members[m].id);
+    fn put(&mut self, member: usize, unit: Unit<'b>) {
+        debug_assert!(
+            self.tally.has_room(member, unit) && self.access(member, unit) != Access::Never
+        );
+        let to = self.constraints.group.members.get(self.tally.members[member].id);
         if let Some(to) = to.filter(|to| !to.profile.prepares) {
-            unit.iter().for_each(|x| _ = self.c.try_stop(to, &x.p));
+            unit.iter().for_each(|x| _ = self.constraints.try_stop(to, &x.p));
         }
-        self.tally.change(m, unit, 1);
-        self.placed[m].push(unit);
+        self.tally.change(member, unit, 1);
+        self.placed[member].push(unit);
     }
 
     /// Orders members that suit the unit equally well.
-    fn preference(&self, m: usize, unit: Unit) -> impl Ord + use<> {
-        let cost = self.tally.cost(m, Scale::of(unit), unit);
+    fn preference(&self, member: usize, unit: Unit) -> impl Ord + use<> {
+        let cost = self.tally.cost(member, Scale::of(unit), unit);
         // Members that have all given the unit up take turns.
-        let given_up_until = self.c.given_up_until(self.tally.members[m].id, &unit[0].p);
-        let turn = given_up_until.filter(|_| !is_previous(m, unit));
-        let disruption = (!is_previous(m, unit), !is_working(m, unit), m != unit[0].wanted);
-        (self.is_far(m, unit), cost, turn, disruption, m)
+        let given_up_until =
+            self.constraints.given_up_until(self.tally.members[member].id, &unit[0].p);
+        let turn = given_up_until.filter(|_| !is_previous(member, unit));
+        let disruption =
+            (!is_previous(member, unit), !is_working(member, unit), member != unit[0].wanted);
+        (self.is_far(member, unit), cost, turn, disruption, member)
     }
 
     /// A unit that fits nowhere is split, so that its partitions have owners.
     fn place(&mut self, unit: Unit<'b>) {
-        let ranked = self.tally.candidates(&self.c, unit).into_iter().map(|m| {
+        let ranked = self.tally.candidates(&self.constraints, unit).into_iter().map(|m| {
             let stops_work = !is_working(m, unit);
             let is_distrusted = self.tally.members[m].traits.doubt > Some(Doubt::Failed);
             let disruption = (stops_work, is_distrusted, !is_previous(m, unit));
@@ -262,7 +268,7 @@ impl<'b> Repair<'_, 'b> {
                 && self.tally.suspects(*m, unit) < self.tally.suspects(from, unit).max(1)
                 && self.access(*m, unit) <= access.min(Access::NoCapacity)
         };
-        let candidates = self.tally.candidates(&self.c, unit).into_iter();
+        let candidates = self.tally.candidates(&self.constraints, unit).into_iter();
         candidates.filter(|m| suits(m) || is_better(*m)).min_by_key(|m| self.preference(*m, unit))
     }
 
@@ -317,7 +323,9 @@ impl<'b> Repair<'_, 'b> {
         let mut exhausted = BTreeSet::new();
         for unit in std::mem::take(&mut self.unplaced) {
             let from = unit[0].wanted;
-            if self.tally.candidates(&self.c, unit).is_empty() && !exhausted.contains(&from) {
+            if self.tally.candidates(&self.constraints, unit).is_empty()
+                && !exhausted.contains(&from)
+            {
                 let mut own = self.placed[from].iter().enumerate().rev();
                 match own.find_map(|(at, u)| Some((at, self.receiver(from, u, u128::MAX)?))) {
                     Some((at, to)) => {

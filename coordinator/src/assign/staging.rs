@@ -30,8 +30,8 @@ pub struct Planned {
 
 /// Lets the previous target look as if all planned moves were done, and as if standbys had taken
 /// over from members that are gone. A sticky assignor then keeps to both.
-pub(super) fn anticipate(g: &Group, input: &mut AssignmentInput) {
-    let preparing = || g.members.iter().filter(|(_, m)| !m.upcoming.is_empty());
+pub(super) fn anticipate(group: &Group, input: &mut AssignmentInput) {
+    let preparing = || group.members.iter().filter(|(_, m)| !m.upcoming.is_empty());
     if preparing().next().is_none() {
         return;
     }
@@ -44,7 +44,7 @@ pub(super) fn anticipate(g: &Group, input: &mut AssignmentInput) {
         for (id, m) in preparing() {
             let entries = if is_standby { &m.upcoming.standbys } else { &m.upcoming.moves };
             for p in
-                entries.keys().filter(|p| g.preparation(m, p).is_some() && input.accepts(id, p))
+                entries.keys().filter(|p| group.preparation(m, p).is_some() && input.accepts(id, p))
             {
                 if !is_standby || holders.get(p).is_none_or(|holder| !input.accepts(holder, p)) {
                     holders.insert(p.clone(), id.clone());
@@ -58,33 +58,33 @@ pub(super) fn anticipate(g: &Group, input: &mut AssignmentInput) {
 }
 
 /// Changes `target` from what the assignor wants to what members get now. Returns the rest.
-pub(super) fn stage(c: &mut Constraints, target: &mut Assignment) -> Planned {
-    let Constraints { g, input, checkup, .. } = *c;
+pub(super) fn stage(constraints: &mut Constraints, target: &mut Assignment) -> Planned {
+    let Constraints { group, input, checkup, .. } = *constraints;
     let mut planned = Planned::default();
-    if !g.members.values().any(|m| m.profile.prepares) {
+    if !group.members.values().any(|m| m.profile.prepares) {
         return planned;
     }
-    if g.config.standby_replicas > 0 {
-        planned.standbys = standbys::choose(c, target);
+    if group.config.standby_replicas > 0 {
+        planned.standbys = standbys::choose(constraints, target);
     }
-    let prepared = prepared_members(g, input);
+    let prepared = prepared_members(group, input);
     // A partition counts at both members until it has moved, so no move exceeds a maximum.
     let mut counts: BTreeMap<&MemberId, usize> =
-        g.members.keys().map(|m| (m, target.get(m).map_or(0, BTreeSet::len))).collect();
+        group.members.keys().map(|m| (m, target.get(m).map_or(0, BTreeSet::len))).collect();
     let mut waiting: Vec<(Partition, &MemberId, &MemberId)> = Vec::new();
-    for (next, m) in g.members.iter().filter(|(_, m)| m.profile.prepares) {
+    for (next, m) in group.members.iter().filter(|(_, m)| m.profile.prepares) {
         for p in target.get(next).into_iter().flatten().filter(|p| !m.assigned.contains_key(p)) {
             let is_move = m.upcoming.moves.contains_key(p);
             // A standby that has failed gets another attempt.
-            let is_ready = g
+            let is_ready = group
                 .preparation(m, p)
                 .is_some_and(|x| x.state == Readiness::Prepared || (is_move && x.has_ended()));
-            let standby = prepared.get(p).copied().filter(|id| c.may_stand_in(id, p));
-            let owner = working_owner(g, checkup, p);
+            let standby = prepared.get(p).copied().filter(|id| constraints.may_stand_in(id, p));
+            let owner = working_owner(group, checkup, p);
             let meanwhile = owner.or(standby);
             let waits = !is_ready
-                || is_postponed(g, checkup, m, p)
-                || can_wait(g, checkup, p) && !c.try_stop(m, p);
+                || is_postponed(group, checkup, m, p)
+                || can_wait(group, checkup, p) && !constraints.try_stop(m, p);
             if !waits && owner.is_some() {
                 planned.ready.entry(next.clone()).or_default().insert(p.clone());
             }
@@ -93,7 +93,7 @@ pub(super) fn stage(c: &mut Constraints, target: &mut Assignment) -> Planned {
         }
     }
     // Owners get their room before standbys do.
-    waiting.sort_by_key(|(p, holder, _)| g.working_member(p) != Some(holder));
+    waiting.sort_by_key(|(p, holder, _)| group.working_member(p) != Some(holder));
     for (p, holder, next) in waiting {
         let count = counts.entry(holder).or_default();
         if !input.has_room(holder, *count) {
@@ -107,27 +107,34 @@ pub(super) fn stage(c: &mut Constraints, target: &mut Assignment) -> Planned {
     planned
 }
 
-/// Whether `m` has failed to prepare a move that can wait for another attempt.
-pub fn is_postponed(g: &Group, checkup: &Checkup, m: &Member, p: &Partition) -> bool {
-    m.upcoming.moves.get(p).is_some_and(|x| x.state == Readiness::Failed) && can_wait(g, checkup, p)
+/// Whether `member` has failed to prepare a move that can wait for another attempt.
+pub fn is_postponed(
+    group: &Group,
+    checkup: &Checkup,
+    member: &Member,
+    partition: &Partition,
+) -> bool {
+    member.upcoming.moves.get(partition).is_some_and(|x| x.state == Readiness::Failed)
+        && can_wait(group, checkup, partition)
 }
 
 /// Whether the partition stays with its owner for as long as the next one is not prepared.
-pub fn can_wait(g: &Group, checkup: &Checkup, p: &Partition) -> bool {
-    g.config.cold_moves == 0 && staying_owner(g, checkup, p).is_some()
+pub fn can_wait(group: &Group, checkup: &Checkup, partition: &Partition) -> bool {
+    group.config.cold_moves == 0 && staying_owner(group, checkup, partition).is_some()
 }
 
 /// For each partition a member that could start to work on it at once.
 fn prepared_members<'a>(
-    g: &'a Group,
+    group: &'a Group,
     input: &AssignmentInput,
 ) -> BTreeMap<&'a Partition, &'a MemberId> {
     let mut prepared = BTreeMap::new();
-    for (id, m) in &g.members {
+    for (id, m) in &group.members {
         for (p, ..) in m.upcoming.iter().filter(|(p, ..)| input.accepts(id, p)) {
-            let is_prepared = g.preparation(m, p).is_some_and(|x| x.state == Readiness::Prepared);
+            let is_prepared =
+                group.preparation(m, p).is_some_and(|x| x.state == Readiness::Prepared);
             // The one that is about to get it goes first.
-            let is_first = !prepared.contains_key(p) || g.targets(id, p);
+            let is_first = !prepared.contains_key(p) || group.targets(id, p);
             if is_prepared && is_first {
                 prepared.insert(p, id);
             }

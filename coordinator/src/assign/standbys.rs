@@ -12,10 +12,10 @@ type Rack<'a> = Option<&'a String>;
 type Ranked<'a> = (usize, &'a MemberId);
 
 /// The standbys of each member for the balanced assignment `desired`.
-pub(super) fn choose(c: &Constraints, desired: &Assignment) -> Assignment {
-    let Constraints { g, input, .. } = *c;
+pub(super) fn choose(constraints: &Constraints, desired: &Assignment) -> Assignment {
+    let Constraints { group, input, .. } = *constraints;
     let mut present: BTreeMap<&Partition, &MemberId> = BTreeMap::new();
-    for (id, m) in &g.members {
+    for (id, m) in &group.members {
         let valid = m.upcoming.standbys.iter().filter(|(_, x)| x.state != Readiness::Void);
         present.extend(valid.map(|(p, _)| (p, id)));
     }
@@ -28,7 +28,8 @@ pub(super) fn choose(c: &Constraints, desired: &Assignment) -> Assignment {
     let mut chosen = Assignment::new();
     for (topic, partitions) in by_topic {
         let mut pool = Pool::new(input, &mut counts);
-        let standbys = desired.iter().filter(|(id, own)| c.may_stand_by(id, topic, own.len()));
+        let standbys =
+            desired.iter().filter(|(id, own)| constraints.may_stand_by(id, topic, own.len()));
         standbys.for_each(|(id, _)| pool.add(id));
         for (p, standby) in choose_for_topic(&mut pool, &partitions, &present) {
             chosen.entry(standby.clone()).or_default().insert(p.clone());
@@ -86,54 +87,56 @@ impl<'a, 'b> Pool<'a, 'b> {
         Self { input, counts, racks: BTreeMap::new(), firsts: BTreeSet::new() }
     }
 
-    fn rack(&self, m: &MemberId) -> Rack<'a> {
-        self.input.racks.get(m)
+    fn rack(&self, member_id: &MemberId) -> Rack<'a> {
+        self.input.racks.get(member_id)
     }
 
-    fn count(&self, m: &MemberId) -> usize {
-        self.counts.get(m).copied().unwrap_or(0)
+    fn count(&self, member_id: &MemberId) -> usize {
+        self.counts.get(member_id).copied().unwrap_or(0)
     }
 
-    fn contains(&self, m: &'a MemberId) -> bool {
-        self.racks.get(&self.rack(m)).is_some_and(|rack| rack.contains(&(self.count(m), m)))
+    fn contains(&self, member_id: &'a MemberId) -> bool {
+        self.racks
+            .get(&self.rack(member_id))
+            .is_some_and(|rack| rack.contains(&(self.count(member_id), member_id)))
     }
 
-    fn add(&mut self, m: &'a MemberId) {
-        self.rank(m, self.count(m));
+    fn add(&mut self, member_id: &'a MemberId) {
+        self.rank(member_id, self.count(member_id));
     }
 
-    fn rank(&mut self, m: &'a MemberId, count: usize) {
-        let before = (self.count(m), m);
-        let rack = self.racks.entry(self.input.racks.get(m)).or_default();
+    fn rank(&mut self, member_id: &'a MemberId, count: usize) {
+        let before = (self.count(member_id), member_id);
+        let rack = self.racks.entry(self.input.racks.get(member_id)).or_default();
         if let Some(first) = rack.first() {
             self.firsts.remove(first);
         }
         rack.remove(&before);
-        rack.insert((count, m));
+        rack.insert((count, member_id));
         self.firsts.extend(rack.first());
     }
 
-    fn change(&mut self, m: &'a MemberId, by: isize) {
-        let count = self.count(m).saturating_add_signed(by);
-        if self.contains(m) {
-            self.rank(m, count);
+    fn change(&mut self, member_id: &'a MemberId, by: isize) {
+        let count = self.count(member_id).saturating_add_signed(by);
+        if self.contains(member_id) {
+            self.rank(member_id, count);
         }
-        self.counts.insert(m, count);
+        self.counts.insert(member_id, count);
     }
 
     /// The member with the fewest standbys, in another rack than `owner` if there is one.
-    fn best(&self, owner: &MemberId, p: &Partition) -> Option<Ranked<'a>> {
-        let fits = |(_, m): &&Ranked| *m != owner && self.input.accepts(m, p);
+    fn best(&self, owner: &MemberId, partition: &Partition) -> Option<Ranked<'a>> {
+        let fits = |(_, m): &&Ranked| *m != owner && self.input.accepts(m, partition);
         let own = self.rack(owner);
         let others = self.firsts.iter().map(|(_, m)| self.rack(m)).filter(|rack| *rack != own);
         others.chain([own]).find_map(|rack| self.racks.get(&rack)?.iter().find(fits)).copied()
     }
 
-    fn may_keep(&self, standby: &'a MemberId, owner: &MemberId, p: &Partition) -> bool {
+    fn may_keep(&self, standby: &'a MemberId, owner: &MemberId, partition: &Partition) -> bool {
         let is_apart = |m: &MemberId| self.rack(m) != self.rack(owner);
         standby != owner
             && self.contains(standby)
-            && self.input.accepts(standby, p)
-            && (is_apart(standby) || self.best(owner, p).is_none_or(|(_, m)| !is_apart(m)))
+            && self.input.accepts(standby, partition)
+            && (is_apart(standby) || self.best(owner, partition).is_none_or(|(_, m)| !is_apart(m)))
     }
 }

@@ -39,7 +39,11 @@ pub struct TaskGroup {
 pub type TaskTarget = BTreeMap<MemberId, (BTreeSet<Partition>, BTreeSet<Partition>)>;
 
 /// The tasks that the members of a streams group get at the next target.
-pub fn next_tasks(g: &Group, s: &StreamsGroup, memory: Option<&StreamsMemory>) -> TaskTarget {
+pub fn next_tasks(
+    group: &Group,
+    streams: &StreamsGroup,
+    memory: Option<&StreamsMemory>,
+) -> TaskTarget {
     let member = |(id, m): (&MemberId, &Shared<Member>)| {
         let offsets = memory.and_then(|x| x.offsets.get(id)).map(|o| o.offsets.clone());
         let has = m.as_streams();
@@ -51,12 +55,12 @@ pub fn next_tasks(g: &Group, s: &StreamsGroup, memory: Option<&StreamsMemory>) -
         };
         (id.clone(), member)
     };
-    let groups = s.topology.subtopologies.iter().filter_map(|(id, x)| {
-        let tasks = g.topics.get(&subtopology_topic(id))?.partitions;
+    let groups = streams.topology.subtopologies.iter().filter_map(|(id, x)| {
+        let tasks = group.topics.get(&subtopology_topic(id))?.partitions;
         Some(TaskGroup { subtopology: id.clone(), tasks, is_stateful: x.is_stateful() })
     });
     let groups: Vec<TaskGroup> = groups.collect();
-    assign(&g.members.iter().map(member).collect(), &groups, s.standbys as usize)
+    assign(&group.members.iter().map(member).collect(), &groups, streams.standbys as usize)
 }
 
 pub fn assign(
@@ -82,11 +86,11 @@ pub fn assign(
     ids.zip(a.members.into_iter().map(|m| (m.active, m.standby))).collect()
 }
 
-fn by_partition(t: &Partition) -> (i32, &str) {
-    (t.partition, subtopology_of(t))
+fn by_partition(task: &Partition) -> (i32, &str) {
+    (task.partition, subtopology_of(task))
 }
-fn by_subtopology(t: &Partition) -> (&str, i32) {
-    (subtopology_of(t), t.partition)
+fn by_subtopology(task: &Partition) -> (&str, i32) {
+    (subtopology_of(task), task.partition)
 }
 
 /// The share of a member: the tasks that are left, divided by the members that can still have some.

@@ -163,35 +163,37 @@ impl<'a> Run<'a> {
         held.iter().enumerate().rev().find_map(better)
     }
 
-    /// The subscriber with the lowest load including `p`. If that is the owner, the partition
+    /// The subscriber with the lowest load including `partition`. If that is the owner, the partition
     /// stays.
-    fn best(&self, p: usize) -> Option<u32> {
-        let topic = self.topic_of[p];
+    fn best(&self, partition: usize) -> Option<u32> {
+        let topic = self.topic_of[partition];
         let subscribers = self.subscribers.of_topic(topic);
         if subscribers.len() <= FEW {
-            self.ranking.least_loaded_of(subscribers, self.loads.weights[p])
+            self.ranking.least_loaded_of(subscribers, self.loads.weights[partition])
         } else {
-            self.ranking.least_loaded_with(self.loads.weights[p], |m| {
+            self.ranking.least_loaded_with(self.loads.weights[partition], |m| {
                 self.group.is_homogeneous() || self.group.subscribes(m, topic)
             })
         }
     }
 
-    fn allowed(&self, p: usize, from: u32, to: u32) -> bool {
-        self.before[p] != from || self.before[p] == to || self.moves < self.loads.moves_max
+    fn allowed(&self, partition: usize, from: u32, to: u32) -> bool {
+        self.before[partition] != from
+            || self.before[partition] == to
+            || self.moves < self.loads.moves_max
     }
 
     /// Counts a partition that leaves its previous owner. One that returns to it has not moved.
-    fn count_move(&mut self, p: usize, from: u32, to: u32) {
-        if from == self.before[p] {
+    fn count_move(&mut self, partition: usize, from: u32, to: u32) {
+        if from == self.before[partition] {
             self.moves += 1;
-        } else if to == self.before[p] {
+        } else if to == self.before[partition] {
             self.moves -= 1;
         }
     }
 
-    fn put(&mut self, p: usize, to: u32) {
-        self.owners[p] = to;
-        self.ranking.add(to, i64::from(self.loads.weights[p]));
+    fn put(&mut self, partition: usize, to: u32) {
+        self.owners[partition] = to;
+        self.ranking.add(to, i64::from(self.loads.weights[partition]));
     }
 }

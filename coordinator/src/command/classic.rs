@@ -89,12 +89,12 @@ pub struct GenerationCommit {
 
 /// Only the group shows whether the number in an OffsetCommit is an epoch or a generation.
 impl From<&KafkaCommit> for GenerationCommit {
-    fn from(c: &KafkaCommit) -> Self {
+    fn from(commit: &KafkaCommit) -> Self {
         Self {
-            member: c.member.clone(),
-            instance_id: c.instance_id.clone(),
-            generation: c.epoch,
-            offsets: c.offsets.clone(),
+            member: commit.member.clone(),
+            instance_id: commit.instance_id.clone(),
+            generation: commit.epoch,
+            offsets: commit.offsets.clone(),
         }
     }
 }

@@ -58,44 +58,44 @@ impl<'de> Deserialize<'de> for Command {
     }
 }
 
-fn pack_heartbeat(h: StreamsHeartbeat) -> ConsumerHeartbeat {
+fn pack_heartbeat(heartbeat: StreamsHeartbeat) -> ConsumerHeartbeat {
     let part = StreamsPart {
         describes: false,
-        topology: h.topology,
-        active: h.active,
-        standby: h.standby,
-        warmup: h.warmup,
-        process: h.process,
-        endpoint: h.endpoint,
-        tags: h.tags,
-        offsets: h.offsets,
-        end_offsets: h.end_offsets,
-        endpoint_epoch: h.endpoint_epoch,
-        shutdown: h.shutdown,
+        topology: heartbeat.topology,
+        active: heartbeat.active,
+        standby: heartbeat.standby,
+        warmup: heartbeat.warmup,
+        process: heartbeat.process,
+        endpoint: heartbeat.endpoint,
+        tags: heartbeat.tags,
+        offsets: heartbeat.offsets,
+        end_offsets: heartbeat.end_offsets,
+        endpoint_epoch: heartbeat.endpoint_epoch,
+        shutdown: heartbeat.shutdown,
     };
     ConsumerHeartbeat {
-        version: h.version,
-        made_id: h.member.clone(),
-        member: h.member,
-        epoch: h.epoch,
-        instance_id: h.instance_id,
-        rack: h.rack,
-        rebalance_timeout_ms: h.rebalance_timeout_ms,
-        client: h.client,
+        version: heartbeat.version,
+        made_id: heartbeat.member.clone(),
+        member: heartbeat.member,
+        epoch: heartbeat.epoch,
+        instance_id: heartbeat.instance_id,
+        rack: heartbeat.rack,
+        rebalance_timeout_ms: heartbeat.rebalance_timeout_ms,
+        client: heartbeat.client,
         streams: Some(Box::new(part)),
         ..ConsumerHeartbeat::default()
     }
 }
 
-fn unpack_heartbeat(h: ConsumerHeartbeat, part: StreamsPart) -> StreamsHeartbeat {
+fn unpack_heartbeat(heartbeat: ConsumerHeartbeat, part: StreamsPart) -> StreamsHeartbeat {
     StreamsHeartbeat {
-        version: h.version,
-        member: h.member,
-        epoch: h.epoch,
-        instance_id: h.instance_id,
-        rack: h.rack,
-        rebalance_timeout_ms: h.rebalance_timeout_ms,
-        client: h.client,
+        version: heartbeat.version,
+        member: heartbeat.member,
+        epoch: heartbeat.epoch,
+        instance_id: heartbeat.instance_id,
+        rack: heartbeat.rack,
+        rebalance_timeout_ms: heartbeat.rebalance_timeout_ms,
+        client: heartbeat.client,
         topology: part.topology,
         active: part.active,
         standby: part.standby,

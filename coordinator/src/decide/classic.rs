@@ -38,25 +38,27 @@ use crate::{
 };
 
 /// Decides a request to a classic group, or to a group that may become one.
-pub fn decide_request(t: &mut Transition, ticket: Ticket, command: &ClassicCommand) {
+pub fn decide_request(transition: &mut Transition, ticket: Ticket, command: &ClassicCommand) {
     match command {
-        ClassicCommand::Join(j) => join::join(t, ticket, j),
-        ClassicCommand::Sync(s) => sync::sync(t, ticket, s),
-        ClassicCommand::Heartbeat(b) => sync::heartbeat(t, ticket, b),
-        ClassicCommand::Leave(leavers) => leave::leave(t, ticket, leavers),
-        ClassicCommand::Commit(c) => sync::commit(t, ticket, c),
+        ClassicCommand::Join(j) => join::join(transition, ticket, j),
+        ClassicCommand::Sync(s) => sync::sync(transition, ticket, s),
+        ClassicCommand::Heartbeat(b) => sync::heartbeat(transition, ticket, b),
+        ClassicCommand::Leave(leavers) => leave::leave(transition, ticket, leavers),
+        ClassicCommand::Commit(c) => sync::commit(transition, ticket, c),
     }
 }
 
 /// Decides an expired timer of a classic group.
-pub fn decide_timer(t: &mut Transition, timer: &Timer) {
+pub fn decide_timer(transition: &mut Transition, timer: &Timer) {
     match timer {
-        Timer::ExpireClassicSession { member } => rebalance::session_timed_out(t, member, None),
-        Timer::Disconnected { member, after_ms, .. } => {
-            rebalance::session_timed_out(t, member, Some(disconnected(member, *after_ms)))
+        Timer::ExpireClassicSession { member } => {
+            rebalance::session_timed_out(transition, member, None)
         }
-        Timer::EndJoinPhase => rebalance::join_phase_timed_out(t),
-        Timer::EndSyncPhase => rebalance::sync_phase_timed_out(t),
+        Timer::Disconnected { member, after_ms, .. } => {
+            rebalance::session_timed_out(transition, member, Some(disconnected(member, *after_ms)))
+        }
+        Timer::EndJoinPhase => rebalance::join_phase_timed_out(transition),
+        Timer::EndSyncPhase => rebalance::sync_phase_timed_out(transition),
         _ => {} // `decide::decide_timer` has all others
     }
 }

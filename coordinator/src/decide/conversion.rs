@@ -132,8 +132,8 @@ pub fn upgrade(draft: &mut Draft, group: &GroupId, epoch: Epoch) -> Result<bool,
 /// returned. The classic assignment is then the target, and no later change would trigger a new
 /// one. `unresolved`: a job resolves regular expressions and checks this afterwards.
 pub fn bump_if_unassigned(draft: &mut Draft, unresolved: bool) {
-    let Some(g) = draft.group().filter(|g| g.epoch == g.target_epoch) else { return };
-    if g.epoch == 0 {
+    let Some(group) = draft.group().filter(|g| g.epoch == g.target_epoch) else { return };
+    if group.epoch == 0 {
         return draft.bump_epoch(
             HistoryKind::Converted,
             "the group was converted before its first generation".into(),
@@ -143,14 +143,14 @@ pub fn bump_if_unassigned(draft: &mut Draft, unresolved: bool) {
     if unresolved {
         return;
     }
-    let assigned_partitions: BTreeSet<&Partition> = g
+    let assigned_partitions: BTreeSet<&Partition> = group
         .target
         .iter()
-        .filter_map(|(id, ps)| g.members.get(id).map(|m| (m, ps)))
-        .flat_map(|(m, ps)| ps.iter().filter(|p| g.subscribes(m, &p.topic)))
+        .filter_map(|(id, ps)| group.members.get(id).map(|m| (m, ps)))
+        .flat_map(|(m, ps)| ps.iter().filter(|p| group.subscribes(m, &p.topic)))
         .collect();
     let subscribed =
-        g.topics.iter().filter(|(t, _)| g.members.values().any(|m| g.subscribes(m, t)));
+        group.topics.iter().filter(|(t, _)| group.members.values().any(|m| group.subscribes(m, t)));
     if subscribed
         .flat_map(|(t, f)| (0..f.partitions).map(|n| Partition::new(t.clone(), n)))
         .any(|p| !assigned_partitions.contains(&p))
@@ -168,25 +168,26 @@ pub fn bump_if_unassigned(draft: &mut Draft, unresolved: bool) {
 /// Such members know topics only by name. A topic that does not exist gets the id 0, so that its
 /// member keeps the partition until it confirms the revocation, even if a topic of that name is
 /// created.
-fn topic_of(image: &Metadata, p: &Partition) -> Option<u128> {
-    (p.partition >= 0).then(|| image.topics.get(&p.topic).map_or(NO_TOPIC, |t| t.id))
+fn topic_of(image: &Metadata, partition: &Partition) -> Option<u128> {
+    (partition.partition >= 0)
+        .then(|| image.topics.get(&partition.topic).map_or(NO_TOPIC, |t| t.id))
 }
 const NO_TOPIC: u128 = 0;
 
 /// With the cooperative assignor, librdkafka only echoes the user data of the subscription.
-fn needs_user_data(c: &ClassicGroup, assigned: &ConsumerProtocolAssignment) -> bool {
+fn needs_user_data(classic: &ClassicGroup, assigned: &ConsumerProtocolAssignment) -> bool {
     assigned.user_data.as_ref().is_some_and(|data| !data.is_empty())
-        && c.protocol.as_deref() != Some(COOPERATIVE_STRATEGY)
+        && classic.protocol.as_deref() != Some(COOPERATIVE_STRATEGY)
 }
 
 /// The members in the terms of the consumer protocol, with their subscriptions and last
 /// assignments.
-fn converted(draft: &Draft, c: &ClassicGroup) -> Result<Vec<ConvertedMember>, String> {
+fn converted(draft: &Draft, classic: &ClassicGroup) -> Result<Vec<ConvertedMember>, String> {
     let mut assigned_partitions: BTreeSet<Partition> = BTreeSet::new();
     let (mut out, mut reported): (Vec<ConvertedMember>, Vec<Vec<Partition>>) =
         (Vec::new(), Vec::new());
-    for (id, m) in &c.members {
-        let metadata = c
+    for (id, m) in &classic.members {
+        let metadata = classic
             .protocol
             .as_deref()
             .and_then(|p| m.metadata(p))
@@ -196,7 +197,7 @@ fn converted(draft: &Draft, c: &ClassicGroup) -> Result<Vec<ConvertedMember>, St
             .map_err(|e| format!("the subscription of {id} cannot be decoded: {e}"))?;
         let assigned = ConsumerProtocolAssignment::decode(&m.assignment.0)
             .map_err(|e| format!("the assignment of {id} cannot be decoded: {e}"))?;
-        if needs_user_data(c, &assigned) {
+        if needs_user_data(classic, &assigned) {
             return Err(format!(
                 "the assignment of {id} has user data of a custom assignor, which would be lost"
             ));
@@ -257,12 +258,13 @@ fn converted(draft: &Draft, c: &ClassicGroup) -> Result<Vec<ConvertedMember>, St
 /// A group with held partitions stays a consumer group, because a classic group cannot hold them
 /// (`safety.md` 13).
 pub fn downgrade(draft: &mut Draft, because: Option<&str>) -> bool {
-    let Some(g) = draft.group().filter(|_| can_downgrade(draft)) else { return false };
-    let Some(downgraded) = converted_back(g, draft.context.time_ms) else { return false };
-    let settled = g.state() == GroupState::Stable
-        && g.members
+    let Some(group) = draft.group().filter(|_| can_downgrade(draft)) else { return false };
+    let Some(downgraded) = converted_back(group, draft.context.time_ms) else { return false };
+    let settled = group.state() == GroupState::Stable
+        && group
+            .members
             .iter()
-            .all(|(id, m)| m.assigned.keys().eq(g.target.get(id).into_iter().flatten()));
+            .all(|(id, m)| m.assigned.keys().eq(group.target.get(id).into_iter().flatten()));
     let because = because
         .or((!settled).then_some("not every member has reached the target of the consumer group"));
     draft.add_record(Record::Classic(Box::new(ClassicRecord::Downgraded(Box::new(downgraded)))));
@@ -291,9 +293,9 @@ pub fn can_downgrade(draft: &Draft) -> bool {
 
 /// The members in the terms of the classic protocol. Each gets its target as its assignment, and
 /// also every partition that it may still be using. A rebalance of the classic group moves those.
-fn converted_back(g: &Group, time_ms: u64) -> Option<DowngradedGroup> {
+fn converted_back(group: &Group, time_ms: u64) -> Option<DowngradedGroup> {
     let mut c = ClassicGroup::default();
-    for (id, m) in &g.members {
+    for (id, m) in &group.members {
         let classic = m.as_classic()?;
         for (name, _) in &classic.protocols {
             *c.offered.entry(name.clone()).or_default() += 1;
@@ -311,10 +313,10 @@ fn converted_back(g: &Group, time_ms: u64) -> Option<DowngradedGroup> {
     }
     let protocol = c.elect_protocol()?;
     let members = c.members.iter().map(|(id, m)| {
-        let not_others = |p: &&Partition| g.owners.get(*p).is_none_or(|o| o.member == *id);
+        let not_others = |p: &&Partition| group.owners.get(*p).is_none_or(|o| o.member == *id);
         let mut partitions: BTreeSet<Partition> =
-            g.target.get(id).into_iter().flatten().filter(not_others).cloned().collect();
-        partitions.extend(g.members[id].grants().map(|(p, ..)| p.clone()));
+            group.target.get(id).into_iter().flatten().filter(not_others).cloned().collect();
+        partitions.extend(group.members[id].grants().map(|(p, ..)| p.clone()));
         let partitions = partitions.into_iter().collect();
         let assignment = encode_assignment(
             partitions,

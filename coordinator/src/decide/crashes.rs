@@ -57,11 +57,11 @@ impl Crash {
 /// For a trial, the last heartbeat must precede the suspension by more than [`POLL_MS`]. A member
 /// that was heard later may have been alive when the trial began, and then have been killed by a
 /// key that was not suspended. That crash must count.
-fn precedes_suspension(draft: &Draft, g: &Group, id: &MemberId, m: &Member) -> bool {
+fn precedes_suspension(draft: &Draft, group: &Group, id: &MemberId, member: &Member) -> bool {
     let remaining = draft.context.timing.remaining(&Timer::ExpireSession { member: id.clone() });
-    let silent_ms = m.session_enforced_ms.saturating_sub(remaining.unwrap_or(0));
+    let silent_ms = member.session_enforced_ms.saturating_sub(remaining.unwrap_or(0));
     let heard_at_ms = (draft.context.wall_us / 1_000).saturating_sub(silent_ms);
-    let mut automatic = g.suspensions().filter(|(_, s)| s.until_ms.is_some());
+    let mut automatic = group.suspensions().filter(|(_, s)| s.until_ms.is_some());
     automatic.any(|(_, s)| heard_at_ms + POLL_MS * u64::from(s.is_trial) < s.at_ms)
 }
 

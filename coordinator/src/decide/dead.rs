@@ -59,13 +59,13 @@ pub fn declare(
 /// Catches a statement about the wrong process. Silence does not prove that a process is dead.
 fn require_silence(
     draft: &Draft,
-    g: &Group,
+    group: &Group,
     member: &MemberId,
     incarnation: Incarnation,
 ) -> Result<(), GroupError> {
     let timing = draft.context.timing;
     let required_ms =
-        draft.context.limits.dead_silence_ms.max(MISSED_HEARTBEATS * g.heartbeat_interval_ms());
+        draft.context.limits.dead_silence_ms.max(MISSED_HEARTBEATS * group.heartbeat_interval_ms());
     let led_ms = timing.since_leading();
     let (silent_ms, what) = match timing.since_heard(member, incarnation) {
         Some(ms) if ms <= led_ms => (ms, format!("{member} was last heard from")),

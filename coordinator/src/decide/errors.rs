@@ -78,23 +78,23 @@ pub fn revision_ahead(own: AssignmentRevision) -> GroupError {
 }
 
 /// The group still holds partitions of removed members.
-pub fn draining(draft: &Draft, g: &Group) -> GroupError {
+pub fn draining(draft: &Draft, group: &Group) -> GroupError {
     let remaining = |(m, incarnation): &(&MemberId, Incarnation)| {
         draft.context.timing.hold_remaining(m, *incarnation)
     };
-    let remaining_ms = g.newest_holds().keys().map(remaining).max().unwrap_or(0);
-    let members: BTreeSet<&MemberId> = g.holds.values().map(|h| &h.member).collect();
+    let remaining_ms = group.newest_holds().keys().map(remaining).max().unwrap_or(0);
+    let members: BTreeSet<&MemberId> = group.holds.values().map(|h| &h.member).collect();
     let removed = Blockers {
         count: members.len() as u64,
         first: members.into_iter().take(NAMED_MAX).cloned().collect(),
         remaining_ms,
     };
-    GroupError::GroupDraining { holds: g.holds.len() as u64, remaining_ms, removed }
+    GroupError::GroupDraining { holds: group.holds.len() as u64, remaining_ms, removed }
 }
 
 /// The group has members.
-pub fn non_empty(draft: &Draft, g: &Group) -> GroupError {
-    let blockers = blockers(draft, g.session_timeouts());
+pub fn non_empty(draft: &Draft, group: &Group) -> GroupError {
+    let blockers = blockers(draft, group.session_timeouts());
     GroupError::NonEmptyGroup { members: blockers.count, blockers }
 }
 

@@ -14,13 +14,13 @@ pub fn accepts_statements(draft: &Draft) -> bool {
 
 /// Records changed statements of the member's present process.
 pub fn update_statements(draft: &mut Draft, id: &MemberId, change: impl FnOnce(&mut Statements)) {
-    let Some(m) = draft.member(id) else { return };
-    let mut stated = m.statements().cloned().unwrap_or_default();
-    stated.incarnation = m.incarnation;
+    let Some(member) = draft.member(id) else { return };
+    let mut stated = member.statements().cloned().unwrap_or_default();
+    stated.incarnation = member.incarnation;
     // Only grants that the member still has can be taken.
-    stated.taken.retain(|p, _| m.taken(p).is_some());
+    stated.taken.retain(|p, _| member.taken(p).is_some());
     change(&mut stated);
-    let metadata = MemberMetadata { stated: Some(Box::new(stated)), ..MemberMetadata::of(m) };
+    let metadata = MemberMetadata { stated: Some(Box::new(stated)), ..MemberMetadata::of(member) };
     draft.add_record(Record::MemberUpdated { member: id.clone(), metadata: Box::new(metadata) });
 }
 

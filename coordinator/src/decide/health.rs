@@ -9,50 +9,52 @@ use crate::{
 };
 
 pub fn review(draft: &mut Draft) {
-    let Some(g) = draft.group() else { return };
+    let Some(group) = draft.group() else { return };
     let checkup = draft.checkup();
-    let can_assign = g.pause.is_none() && g.epoch == g.target_epoch;
-    match needless_wait(g, &checkup).or_else(|| changed_findings(g, &checkup)) {
+    let can_assign = group.pause.is_none() && group.epoch == group.target_epoch;
+    match needless_wait(group, &checkup).or_else(|| changed_findings(group, &checkup)) {
         Some(cause) if can_assign => draft.bump_epoch(HistoryKind::Balancing, cause, None),
-        None if !g.target_inputs.is_provisional() && held_back(g).is_none() => {}
+        None if !group.target_inputs.is_provisional() && held_back(group).is_none() => {}
         _ => draft.effects.push(Effect::Arm(Timer::ReviewHealth, REVIEW_MS)),
     }
 }
 
 /// A prepared move that has not happened, because starts were failing.
-fn held_back(g: &Group) -> Option<&Partition> {
-    g.members.iter().find_map(|(id, m)| {
+fn held_back(group: &Group) -> Option<&Partition> {
+    group.members.iter().find_map(|(id, m)| {
         let prepared = m.upcoming.moves.iter().filter(|(_, x)| x.state == Readiness::Prepared);
-        prepared.map(|(p, _)| p).find(|p| !g.targets(id, p))
+        prepared.map(|(p, _)| p).find(|p| !group.targets(id, p))
     })
 }
 
 /// A planned move need not wait while its owner is loading or failing.
-fn needless_wait(g: &Group, checkup: &Checkup) -> Option<String> {
-    if let Some(p) = held_back(g).filter(|_| checkup.probes(g) != Some(0)) {
-        return Some(format!("{} is prepared, and can move", g.label(p)));
+fn needless_wait(group: &Group, checkup: &Checkup) -> Option<String> {
+    if let Some(p) = held_back(group).filter(|_| checkup.probes(group) != Some(0)) {
+        return Some(format!("{} is prepared, and can move", group.label(p)));
     }
-    let mut planned = g.members.values().flat_map(|m| m.upcoming.moves.keys());
-    let is_idle = |p: &&Partition| g.working_member(p) != working_owner(g, checkup, p);
+    let mut planned = group.members.values().flat_map(|m| m.upcoming.moves.keys());
+    let is_idle = |p: &&Partition| group.working_member(p) != working_owner(group, checkup, p);
     planned
         .find(is_idle)
-        .map(|p| format!("nobody is working on {}, so it moves at once", g.label(p)))
+        .map(|p| format!("nobody is working on {}, so it moves at once", group.label(p)))
 }
 
-fn changed_findings(g: &Group, checkup: &Checkup) -> Option<String> {
+fn changed_findings(group: &Group, checkup: &Checkup) -> Option<String> {
     // A new target could restart preparations that a stopping process waits for.
-    if g.members.values().any(|m| m.hands_over() && !m.assigned.is_empty()) {
+    if group.members.values().any(|m| m.hands_over() && !m.assigned.is_empty()) {
         return None;
     }
     // After an outage, partitions recover one after another, and those that lag need not move.
     let quiet_at = checkup.health.recovered_at.map_or(0, |at| at + PROOF_MS);
-    if !g.target_inputs.is_provisional() || checkup.now < checkup.health.complete_at.max(quiet_at) {
+    if !group.target_inputs.is_provisional()
+        || checkup.now < checkup.health.complete_at.max(quiet_at)
+    {
         return None;
     }
     let Some((before, at)) = &checkup.health.target_findings else {
         return Some("a new leader has checked the health of the members".into());
     };
-    let now = checkup.findings(g);
+    let now = checkup.findings(group);
     if let Some((id, _)) =
         before.doubts.iter().find(|(id, doubt)| now.doubts.get(*id) < Some(doubt))
     {

@@ -31,15 +31,18 @@ pub fn record_kafka_join(
 }
 
 /// A new assignment revision, and a new token for each assigned partition.
-fn new_tokens(draft: &Draft, m: &Member) -> (AssignmentRevision, Vec<(Partition, FencingToken)>) {
+fn new_tokens(
+    draft: &Draft,
+    member: &Member,
+) -> (AssignmentRevision, Vec<(Partition, FencingToken)>) {
     let token = |(p, drawn): (&Partition, u64)| (p.clone(), FencingToken(draft.next_token(drawn)));
-    (AssignmentRevision(draft.next_token(0)), m.assigned.keys().zip(1..).map(token).collect())
+    (AssignmentRevision(draft.next_token(0)), member.assigned.keys().zip(1..).map(token).collect())
 }
 
 /// A current Kafka member joins again, and keeps its partitions.
 pub fn regrant_partitions(draft: &mut Draft, id: &MemberId) {
-    let Some(m) = draft.member(id).filter(|m| !m.assigned.is_empty()) else { return };
-    let (revision, tokens) = new_tokens(draft, m);
+    let Some(member) = draft.member(id).filter(|m| !m.assigned.is_empty()) else { return };
+    let (revision, tokens) = new_tokens(draft, member);
     draft.add_record(Record::Regranted { member: id.clone(), revision, tokens });
     draft.add_history(HistoryKind::Rejoined, format!("{id} rejoined with epoch 0"), Some(id));
 }
@@ -52,10 +55,10 @@ pub fn replace_static_member(
     new: &MemberId,
     incarnation: Incarnation,
 ) {
-    let Some(m) = draft.member(old) else { return };
-    let (revision, tokens) = new_tokens(draft, m);
+    let Some(member) = draft.member(old) else { return };
+    let (revision, tokens) = new_tokens(draft, member);
     let metadata = draft.context.metadata;
-    let session_ms = match m.kind() {
+    let session_ms = match member.kind() {
         MemberKind::Http => metadata.config_of(group).session_timeout_ms,
         // The rest of the request gives a classic or Streams member its own timeout.
         MemberKind::Consumer | MemberKind::Classic(_) | MemberKind::Streams(_) => {

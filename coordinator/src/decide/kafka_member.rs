@@ -51,33 +51,41 @@ pub struct Admitted {
     pub gave_up: bool,
 }
 impl Admitted {
-    fn known(m: &Shared<Member>) -> Admitted {
-        Admitted { before: MemberMetadata::of(m), had: Some(m.clone()), gave_up: false }
+    fn known(member: &Shared<Member>) -> Admitted {
+        Admitted { before: MemberMetadata::of(member), had: Some(member.clone()), gave_up: false }
     }
 }
 
 /// Finds the member that a heartbeat comes from, or lets it join.
-pub fn admit(draft: &mut Draft, group: &GroupId, h: &Sender) -> Result<Admitted, GroupError> {
-    if draft.group().is_none() && h.epoch == 0 {
+pub fn admit(draft: &mut Draft, group: &GroupId, sender: &Sender) -> Result<Admitted, GroupError> {
+    if draft.group().is_none() && sender.epoch == 0 {
         draft.create_group(group);
     }
-    match h.instance_id {
-        None => admit_dynamic(draft, group, h),
-        Some(i) => admit_static(draft, group, h, i),
+    match sender.instance_id {
+        None => admit_dynamic(draft, group, sender),
+        Some(i) => admit_static(draft, group, sender, i),
     }
 }
 
-fn admit_dynamic(draft: &mut Draft, group: &GroupId, h: &Sender) -> Result<Admitted, GroupError> {
+fn admit_dynamic(
+    draft: &mut Draft,
+    group: &GroupId,
+    sender: &Sender,
+) -> Result<Admitted, GroupError> {
     let g = require_group(draft, group)?;
-    let Some(m) = g.members.get(h.member) else {
-        return if h.epoch == 0 { join(draft, group, h) } else { Err(unknown_member(h.member)) };
+    let Some(member) = g.members.get(sender.member) else {
+        return if sender.epoch == 0 {
+            join(draft, group, sender)
+        } else {
+            Err(unknown_member(sender.member))
+        };
     };
-    check_epoch(m, h)?;
-    let admitted = Admitted::known(m);
-    if h.epoch == 0 {
-        regrant_partitions(draft, h.member);
+    check_epoch(member, sender)?;
+    let admitted = Admitted::known(member);
+    if sender.epoch == 0 {
+        regrant_partitions(draft, sender.member);
     }
-    switch_to_consumer_protocol(draft, h.member);
+    switch_to_consumer_protocol(draft, sender.member);
     Ok(admitted)
 }
 
@@ -86,35 +94,35 @@ fn admit_dynamic(draft: &mut Draft, group: &GroupId, h: &Sender) -> Result<Admit
 fn admit_static(
     draft: &mut Draft,
     group: &GroupId,
-    h: &Sender,
+    sender: &Sender,
     instance: &InstanceId,
 ) -> Result<Admitted, GroupError> {
     let g = require_group(draft, group)?;
     let Some(holder) = g.instances.get(instance) else {
-        return match h.epoch {
-            0 if g.members.contains_key(h.member) => rename(draft, group, h, instance),
-            0 => join(draft, group, h),
-            _ => Err(unknown_member(h.member)),
+        return match sender.epoch {
+            0 if g.members.contains_key(sender.member) => rename(draft, group, sender, instance),
+            0 => join(draft, group, sender),
+            _ => Err(unknown_member(sender.member)),
         };
     };
-    let m = &g.members[holder];
-    let has_left = m.epoch == STATIC_LEAVE_EPOCH;
+    let member = &g.members[holder];
+    let has_left = member.epoch == STATIC_LEAVE_EPOCH;
     // A retry of the member's own join: its response was lost. Kafka refuses it, which ends the
     // client (apache/kafka#23542).
-    let is_retry = match m.kind() {
-        MemberKind::Consumer | MemberKind::Streams(_) => holder == h.member && !has_left,
+    let is_retry = match member.kind() {
+        MemberKind::Consumer | MemberKind::Streams(_) => holder == sender.member && !has_left,
         MemberKind::Http | MemberKind::Classic(_) => false,
     };
-    if h.epoch == 0 && !is_retry {
-        return replace_instance(draft, group, h, instance);
+    if sender.epoch == 0 && !is_retry {
+        return replace_instance(draft, group, sender, instance);
     }
-    if holder != h.member {
+    if holder != sender.member {
         return Err(GroupError::FencedInstanceId { instance: instance.clone() });
     }
-    check_epoch(m, h)?;
-    let admitted = Admitted::known(m);
-    if is_retry && h.epoch == 0 {
-        regrant_partitions(draft, h.member);
+    check_epoch(member, sender)?;
+    let admitted = Admitted::known(member);
+    if is_retry && sender.epoch == 0 {
+        regrant_partitions(draft, sender.member);
     }
     Ok(admitted)
 }
@@ -123,20 +131,20 @@ fn admit_static(
 fn replace_instance(
     draft: &mut Draft,
     group: &GroupId,
-    h: &Sender,
+    sender: &Sender,
     instance: &InstanceId,
 ) -> Result<Admitted, GroupError> {
     let g = require_group(draft, group)?;
     let Some(holder) = g.instances.get(instance).cloned() else {
-        return Err(unknown_member(h.member));
+        return Err(unknown_member(sender.member));
     };
-    let m = &g.members[&holder];
-    let has_left = m.epoch == STATIC_LEAVE_EPOCH;
-    let other = Some(h.member).filter(|id| **id != holder).and_then(|id| g.members.get(id));
-    let is_released = match m.kind() {
+    let member = &g.members[&holder];
+    let has_left = member.epoch == STATIC_LEAVE_EPOCH;
+    let other = Some(sender.member).filter(|id| **id != holder).and_then(|id| g.members.get(id));
+    let is_released = match member.kind() {
         MemberKind::Http if has_left && other.is_none() => {
-            replace_http_member(draft, &holder, h.member);
-            return join(draft, group, h);
+            replace_http_member(draft, &holder, sender.member);
+            return join(draft, group, sender);
         }
         MemberKind::Http => false,
         MemberKind::Consumer | MemberKind::Streams(_) => has_left,
@@ -147,19 +155,20 @@ fn replace_instance(
     if !is_released || other.is_some_and(|m| !m.is_kafka()) {
         return Err(GroupError::UnreleasedInstanceId { instance: instance.clone(), holder });
     }
-    let mut admitted = Admitted::known(m);
+    let mut admitted = Admitted::known(member);
     // The process is already a member under another instance id. It gives up that place, because a
     // joining member owns nothing.
     let given_up = other.map(|m| Removal::stopped(m));
-    admitted.gave_up = other.is_some() && g.target.get(h.member).is_some_and(|t| !t.is_empty());
+    admitted.gave_up =
+        other.is_some() && g.target.get(sender.member).is_some_and(|t| !t.is_empty());
     if !has_left {
         draft.add_record(Record::StaticMemberLeft { member: holder.clone() });
     }
     if let Some(removal) = given_up {
-        remove_member(draft, h.member, removal);
+        remove_member(draft, sender.member, removal);
     }
-    replace_static_member(draft, group, &holder, h.member, Incarnation::default());
-    switch_to_consumer_protocol(draft, h.member);
+    replace_static_member(draft, group, &holder, sender.member, Incarnation::default());
+    switch_to_consumer_protocol(draft, sender.member);
     Ok(admitted)
 }
 
@@ -168,31 +177,38 @@ fn replace_instance(
 fn rename(
     draft: &mut Draft,
     group: &GroupId,
-    h: &Sender,
+    sender: &Sender,
     instance: &InstanceId,
 ) -> Result<Admitted, GroupError> {
-    let m = require_group(draft, group)?
+    let member = require_group(draft, group)?
         .members
-        .get(h.member)
+        .get(sender.member)
         .filter(|m| m.is_kafka())
-        .ok_or_else(|| unknown_member(h.member))?;
-    let admitted = Admitted::known(m);
-    draft.add_record(Record::Instance { member: h.member.clone(), instance: instance.clone() });
-    regrant_partitions(draft, h.member);
+        .ok_or_else(|| unknown_member(sender.member))?;
+    let admitted = Admitted::known(member);
+    draft
+        .add_record(Record::Instance { member: sender.member.clone(), instance: instance.clone() });
+    regrant_partitions(draft, sender.member);
     Ok(admitted)
 }
 
 /// Accepts the member's epoch, 0, and the previous epoch if the last response was lost. In that
 /// case the reported partitions must be among the assigned ones (KIP-848).
-fn check_epoch(m: &Member, h: &Sender) -> Result<(), GroupError> {
-    let fenced = Err(GroupError::FencedMemberEpoch { received: h.epoch, stored: m.epoch });
-    match h.epoch {
-        _ if !m.is_kafka() => fenced, // its id is an HTTP member's
-        0 => Ok(()),                  // KAFKA-19233: whatever the stored epoch
-        e if e == m.epoch => Ok(()),
+fn check_epoch(member: &Member, sender: &Sender) -> Result<(), GroupError> {
+    let fenced =
+        Err(GroupError::FencedMemberEpoch { received: sender.epoch, stored: member.epoch });
+    match sender.epoch {
+        _ if !member.is_kafka() => fenced, // its id is an HTTP member's
+        0 => Ok(()),                       // KAFKA-19233: whatever the stored epoch
+        e if e == member.epoch => Ok(()),
         // librdkafka repeats a heartbeat that has timed out without adding a report.
-        e if e < m.epoch && h.may_lag => Ok(()),
-        e if e < m.epoch && e == m.previous_epoch && (h.reports_only_assigned)(m) => Ok(()),
+        e if e < member.epoch && sender.may_lag => Ok(()),
+        e if e < member.epoch
+            && e == member.previous_epoch
+            && (sender.reports_only_assigned)(member) =>
+        {
+            Ok(())
+        }
         _ => fenced,
     }
 }
@@ -212,37 +228,41 @@ fn switch_to_consumer_protocol(draft: &mut Draft, id: &MemberId) {
 }
 
 /// A new member joins. Only new members count towards the limit.
-fn join(draft: &mut Draft, group: &GroupId, h: &Sender) -> Result<Admitted, GroupError> {
+fn join(draft: &mut Draft, group: &GroupId, sender: &Sender) -> Result<Admitted, GroupError> {
     let max = draft.context.limits.members_max;
     if require_group(draft, group)?.members.len() >= max {
         return Err(GroupError::GroupFull { max: max as u64 });
     }
-    record_kafka_join(draft, h.member, h.instance_id, h.session_ms);
+    record_kafka_join(draft, sender.member, sender.instance_id, sender.session_ms);
     Ok(Admitted { before: MemberMetadata::default(), had: None, gave_up: false })
 }
 
 /// A heartbeat with a negative epoch.
-pub fn leave(draft: &mut Draft, group: &GroupId, h: &Sender) -> Result<Response, GroupError> {
+pub fn leave(draft: &mut Draft, group: &GroupId, sender: &Sender) -> Result<Response, GroupError> {
     let g = require_group(draft, group)?;
-    check_instance(&g.instances, h.member, h.instance_id).map_err(|wrong| wrong.error(h.member))?;
-    let m =
-        g.members.get(h.member).filter(|m| m.is_kafka()).ok_or_else(|| unknown_member(h.member))?;
-    match (h.epoch == LEAVE_EPOCH, m.epoch == STATIC_LEAVE_EPOCH) {
+    check_instance(&g.instances, sender.member, sender.instance_id)
+        .map_err(|wrong| wrong.error(sender.member))?;
+    let m = g
+        .members
+        .get(sender.member)
+        .filter(|m| m.is_kafka())
+        .ok_or_else(|| unknown_member(sender.member))?;
+    match (sender.epoch == LEAVE_EPOCH, m.epoch == STATIC_LEAVE_EPOCH) {
         // A member that leaves has given up all partitions, also those pending revocation.
         (true, _) => remove_and_rebalance(
             draft,
             group,
-            h.member,
+            sender.member,
             Removal::stopped(m),
             HistoryKind::Left,
-            format!("{} left", h.member),
+            format!("{} left", sender.member),
         ),
         (false, true) => {}
-        (false, false) => record_static_leave(draft, h.member),
+        (false, false) => record_static_leave(draft, sender.member),
     }
     Ok(Response::ConsumerGroupHeartbeat(ConsumerView {
-        member: h.member.clone(),
-        epoch: h.epoch,
+        member: sender.member.clone(),
+        epoch: sender.epoch,
         heartbeat_interval_ms: 0,
         assignment: None,
         streams: None,
@@ -251,9 +271,10 @@ pub fn leave(draft: &mut Draft, group: &GroupId, h: &Sender) -> Result<Response,
 
 /// A third of the lease, so that a lost response costs no member its partitions. A member that has
 /// to revoke partitions does not wait: it reports as soon as it can send a heartbeat.
-pub fn longest_wait_ms(g: &Group, epoch: Epoch, v: &ConsumerView) -> Option<Millis> {
-    let m = g.members.get(&v.member)?;
-    let is_current = epoch > 0 && !v.has_news(epoch) && m.state != MemberState::UnrevokedPartitions;
+pub fn longest_wait_ms(group: &Group, epoch: Epoch, view: &ConsumerView) -> Option<Millis> {
+    let m = group.members.get(&view.member)?;
+    let is_current =
+        epoch > 0 && !view.has_news(epoch) && m.state != MemberState::UnrevokedPartitions;
     // The member is about to report, and clients send one heartbeat at a time.
     let has_reported = || m.unseen_grants().next().is_none();
     (is_current && has_reported()).then(|| lease_ms(m.session_enforced_ms) / 3)

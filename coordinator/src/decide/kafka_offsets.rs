@@ -15,32 +15,36 @@ use crate::{
 
 /// OffsetCommit by a Kafka member of a consumer or streams group (KIP-848, KIP-1251). Stricter than
 /// Kafka, it refuses commits for a partition that another member owns (`safety.md` 17).
-pub fn commit(draft: &mut Draft, group: &GroupId, c: &KafkaCommit) -> Result<Response, GroupError> {
-    if c.epoch < 0 && draft.group().is_none_or(|g| g.members.is_empty()) {
-        return commit_without_group(draft, group, &c.offsets);
+pub fn commit(
+    draft: &mut Draft,
+    group: &GroupId,
+    commit: &KafkaCommit,
+) -> Result<Response, GroupError> {
+    if commit.epoch < 0 && draft.group().is_none_or(|g| g.members.is_empty()) {
+        return commit_without_group(draft, group, &commit.offsets);
     }
     let illegal_generation =
         || GroupError::Classic { code: ClassicCode::IllegalGeneration, member: None };
     let g = match draft.group().filter(|g| !g.is_blank()) {
         Some(g) => g,
-        None if c.version < 9 => return Err(illegal_generation()),
+        None if commit.version < 9 => return Err(illegal_generation()),
         None => return Err(GroupError::UnknownGroup { group: group.clone() }),
     };
-    let m = g.members.get(&c.member).ok_or_else(|| unknown_member(&c.member))?;
+    let m = g.members.get(&commit.member).ok_or_else(|| unknown_member(&commit.member))?;
     match m.kind() {
-        MemberKind::Http => return Err(unknown_member(&c.member)),
-        MemberKind::Classic(_) if c.epoch > m.epoch => return Err(illegal_generation()),
-        MemberKind::Consumer | MemberKind::Streams(_) if c.version < 9 => {
-            return Err(GroupError::UnsupportedVersion { version: c.version });
+        MemberKind::Http => return Err(unknown_member(&commit.member)),
+        MemberKind::Classic(_) if commit.epoch > m.epoch => return Err(illegal_generation()),
+        MemberKind::Consumer | MemberKind::Streams(_) if commit.version < 9 => {
+            return Err(GroupError::UnsupportedVersion { version: commit.version });
         }
-        MemberKind::Consumer | MemberKind::Streams(_) if c.epoch > m.epoch => {
-            return Err(GroupError::StaleMemberEpoch { received: c.epoch, stored: m.epoch });
+        MemberKind::Consumer | MemberKind::Streams(_) if commit.epoch > m.epoch => {
+            return Err(GroupError::StaleMemberEpoch { received: commit.epoch, stored: m.epoch });
         }
         MemberKind::Consumer | MemberKind::Classic(_) | MemberKind::Streams(_) => {}
     }
-    let (accepted, results) = accept(&c.offsets, |o| {
-        check_kafka_commit(draft, g, &c.member, m, c.epoch, o)?;
-        let owner = g.reader_of(&o.partition).filter(|x| x.member == c.member);
+    let (accepted, results) = accept(&commit.offsets, |o| {
+        check_kafka_commit(draft, g, &commit.member, m, commit.epoch, o)?;
+        let owner = g.reader_of(&o.partition).filter(|x| x.member == commit.member);
         Ok(owner.map_or(FencingToken(0), |x| x.token))
     });
     if !draft.context.limits.external_offsets {
@@ -72,33 +76,36 @@ fn commit_without_group(
 
 fn check_kafka_commit(
     draft: &Draft,
-    g: &Group,
+    group: &Group,
     id: &MemberId,
-    m: &Member,
+    member: &Member,
     epoch: Epoch,
-    o: &CommitOffset,
+    offset: &CommitOffset,
 ) -> Result<(), CommitError> {
-    let (p, owned) = (&o.partition, g.owned_with(&o.partition));
+    let (p, owned) = (&offset.partition, group.owned_with(&offset.partition));
     let topic = draft.context.metadata.topics.get(&p.topic);
     // Only a grant for the current topic counts, not one for a deleted topic of the same name.
-    let grant = m
+    let grant = member
         .assigned
         .get(&owned)
-        .or(m.pending.get(&owned).map(|x| &x.grant))
-        .filter(|x| g.is_streams() || topic.is_some_and(|t| t.id == x.topic_id));
-    let stale =
-        if m.is_classic() { CommitError::IllegalGeneration } else { CommitError::StaleMemberEpoch };
-    let has_other_owner = g.reader_of(p).is_some_and(|x| x.member != *id);
+        .or(member.pending.get(&owned).map(|x| &x.grant))
+        .filter(|x| group.is_streams() || topic.is_some_and(|t| t.id == x.topic_id));
+    let stale = if member.is_classic() {
+        CommitError::IllegalGeneration
+    } else {
+        CommitError::StaleMemberEpoch
+    };
+    let has_other_owner = group.reader_of(p).is_some_and(|x| x.member != *id);
     let exists = topic.is_some_and(|t| (0..t.partitions).contains(&p.partition));
     // The system that stores the offsets has its own limit, and knows its topics best.
     let is_stored_here = !draft.context.limits.external_offsets;
     match () {
-        () if is_stored_here && o.metadata.len() > METADATA_MAX => {
+        () if is_stored_here && offset.metadata.len() > METADATA_MAX => {
             Err(CommitError::MetadataTooLarge)
         }
         // With an earlier epoch, the member may commit for partitions that it had then and still
         // has.
-        () if epoch < m.epoch && grant.is_none_or(|x| x.epoch > epoch) => Err(stale),
+        () if epoch < member.epoch && grant.is_none_or(|x| x.epoch > epoch) => Err(stale),
         () if is_stored_here && !exists => Err(CommitError::UnknownPartition),
         () if has_other_owner => Err(stale),
         () => Ok(()),
@@ -108,16 +115,20 @@ fn check_kafka_commit(
 /// Kafka's OffsetFetch. An earlier epoch of the member is accepted, because the response with the
 /// newer one may be on its way. After a refusal some clients would continue at the end of the
 /// partition.
-pub fn fetch(draft: &mut Draft, group: &GroupId, f: &KafkaFetch) -> Result<Response, GroupError> {
+pub fn fetch(
+    draft: &mut Draft,
+    group: &GroupId,
+    fetch: &KafkaFetch,
+) -> Result<Response, GroupError> {
     let asked = |g: &Group| -> Vec<OffsetView> {
         g.offsets
             .iter()
-            .filter(|(p, _)| f.partitions.as_ref().is_none_or(|ps| ps.contains(*p)))
+            .filter(|(p, _)| fetch.partitions.as_ref().is_none_or(|ps| ps.contains(*p)))
             .map(|(p, o)| offset_view(g, p, o))
             .collect()
     };
-    let member = match &f.member {
-        None if f.epoch < 0 => {
+    let member = match &fetch.member {
+        None if fetch.epoch < 0 => {
             return Ok(Response::Offsets(draft.group().map(asked).unwrap_or_default()));
         }
         None => MemberId::default(),
@@ -129,8 +140,8 @@ pub fn fetch(draft: &mut Draft, group: &GroupId, f: &KafkaFetch) -> Result<Respo
         return Ok(Response::Offsets(asked(g)));
     }
     let m = g.members.get(&member).ok_or(GroupError::UnknownMember { member })?;
-    if f.epoch > m.epoch {
-        return Err(GroupError::StaleMemberEpoch { received: f.epoch, stored: m.epoch });
+    if fetch.epoch > m.epoch {
+        return Err(GroupError::StaleMemberEpoch { received: fetch.epoch, stored: m.epoch });
     }
     Ok(Response::Offsets(asked(g)))
 }

@@ -19,20 +19,24 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-pub fn change(draft: &mut Draft, group: &GroupId, c: &KeysChange) -> Result<Response, GroupError> {
+pub fn change(
+    draft: &mut Draft,
+    group: &GroupId,
+    change: &KeysChange,
+) -> Result<Response, GroupError> {
     require_current_metadata(draft)?;
     let none = KeyTable::default();
     let table = draft.group().and_then(|g| g.keys.as_deref()).unwrap_or(&none);
-    let (mut record, mut view) = difference(draft.group(), table, c);
+    let (mut record, mut view) = difference(draft.group(), table, change);
     record.kept_since =
         removed_keys::removal_time(draft.context).filter(|_| view.removed.count > 0);
     view.keeps_removed = record.kept_since.is_some();
-    let (suspend, resume) = suspensions(draft, table, c, &mut view)?;
-    check_change(table, c, &view)?;
+    let (suspend, resume) = suspensions(draft, table, change, &mut view)?;
+    check_change(table, change, &view)?;
     if view.added.count > 0 && draft.group().is_some_and(Group::has_kafka_members) {
         return invalid("group", "it has Kafka members, which cannot have keys: use another group");
     }
-    if c.dry_run {
+    if change.dry_run {
         return Ok(Response::KeysChanged(view));
     }
     let sender = draft.context.principal.unwrap_or("a client");
@@ -46,13 +50,13 @@ pub fn change(draft: &mut Draft, group: &GroupId, c: &KeysChange) -> Result<Resp
         removed_keys::expire(draft);
     }
     let number = |name| draft.group()?.number_of(name);
-    forgotten.extend(c.resume.iter().filter_map(number));
+    forgotten.extend(change.resume.iter().filter_map(number));
     let [suspend, resume] =
         [suspend, resume].map(|names| names.into_iter().filter_map(number).collect());
     let suspension = Suspension {
         by: draft.context.principal.map(String::from),
-        reason: error_line(&c.reason),
-        at_ms: c.suspended_at_ms.unwrap_or(draft.context.wall_us / 1_000),
+        reason: error_line(&change.reason),
+        at_ms: change.suspended_at_ms.unwrap_or(draft.context.wall_us / 1_000),
         ..Suspension::default()
     };
     suspension::suspend(draft, suspend, suspension);
@@ -70,24 +74,26 @@ pub fn change(draft: &mut Draft, group: &GroupId, c: &KeysChange) -> Result<Resp
 fn suspensions<'a>(
     draft: &Draft,
     table: &KeyTable,
-    c: &'a KeysChange,
+    change: &'a KeysChange,
     view: &mut KeysChangeView,
 ) -> Result<(Vec<&'a KeyName>, Vec<&'a KeyName>), GroupError> {
-    for key in c.suspend.iter().chain(&c.resume) {
+    for key in change.suspend.iter().chain(&change.resume) {
         let exists = table.find(key).is_some_and(|(_, key)| !key.is_removed);
-        let stays = exists && !c.replaces && !c.remove.contains(key);
-        if !stays && !c.add.contains_key(key) {
+        let stays = exists && !change.replaces && !change.remove.contains(key);
+        if !stays && !change.add.contains_key(key) {
             return Err(GroupError::UnknownKey { key: key.clone() });
         }
     }
     let current = |key: &KeyName| table.suspended.get(&table.find(key)?.0);
     let is_replaced = |s: &Suspension| {
-        s.until_ms.is_some() || !c.reason.is_empty() && s.reason != error_line(&c.reason)
+        s.until_ms.is_some() || !change.reason.is_empty() && s.reason != error_line(&change.reason)
     };
-    let suspend = c.suspend.iter().filter(|key| current(key).is_none_or(|s| is_replaced(s)));
+    let suspend = change.suspend.iter().filter(|key| current(key).is_none_or(|s| is_replaced(s)));
     let restored = |key: &KeyName| draft.group()?.removed_keys.get(key)?.suspension.as_ref();
-    let resume =
-        c.resume.iter().filter(|k| current(k).is_some() || c.restores && restored(k).is_some());
+    let resume = change
+        .resume
+        .iter()
+        .filter(|k| current(k).is_some() || change.restores && restored(k).is_some());
     Ok((
         suspend.inspect(|key| view.suspended.push(key)).collect(),
         resume.inspect(|key| view.resumed.push(key)).collect(),
@@ -95,30 +101,32 @@ fn suspensions<'a>(
 }
 
 fn difference(
-    g: Option<&Group>,
+    group: Option<&Group>,
     table: &KeyTable,
-    c: &KeysChange,
+    change: &KeysChange,
 ) -> (KeysChanged, KeysChangeView) {
     let (mut record, mut view) = (KeysChanged::default(), KeysChangeView::default());
-    let removed: Vec<(i32, &Key)> = match c.replaces {
-        true => table.live_from(&"".into()).filter(|(_, k)| !c.add.contains_key(&k.name)).collect(),
-        false => c.remove.iter().filter_map(|name| table.find(name)).collect(),
+    let removed: Vec<(i32, &Key)> = match change.replaces {
+        true => {
+            table.live_from(&"".into()).filter(|(_, k)| !change.add.contains_key(&k.name)).collect()
+        }
+        false => change.remove.iter().filter_map(|name| table.find(name)).collect(),
     };
     for (number, key) in removed.into_iter().filter(|(_, key)| !key.is_removed) {
         record.removed.push(number);
         view.removed.push(&key.name);
     }
     let mut free = table.free_numbers();
-    for (name, weight) in &c.add {
+    for (name, weight) in &change.add {
         let known = table.find(name);
-        let kept = g.and_then(|g| Some(removed_keys::view(g, name, g.removed_keys.get(name)?)));
-        let restored_weight = kept.as_ref().filter(|_| c.restores).map(|key| key.weight);
+        let kept = group.and_then(|g| Some(removed_keys::view(g, name, g.removed_keys.get(name)?)));
+        let restored_weight = kept.as_ref().filter(|_| change.restores).map(|key| key.weight);
         let weight = weight.or(known.map(|(_, key)| key.weight)).or(restored_weight).unwrap_or(1);
         let is_lost = |k: &RemovedKeyView| {
             k.is_suspended || known.is_none() && (k.offset.is_some() || k.weight != 1)
         };
-        if let Some(key) = kept.filter(|key| c.restores || is_lost(key)) {
-            record.restores = c.restores;
+        if let Some(key) = kept.filter(|key| change.restores || is_lost(key)) {
+            record.restores = change.restores;
             view.returned_count += 1;
             view.returned.extend((view.returned.len() < NAMED_KEYS_MAX).then_some(key));
         }
@@ -136,7 +144,11 @@ fn difference(
     (record, view)
 }
 
-fn check_change(table: &KeyTable, c: &KeysChange, view: &KeysChangeView) -> Result<(), GroupError> {
+fn check_change(
+    table: &KeyTable,
+    change: &KeysChange,
+    view: &KeysChangeView,
+) -> Result<(), GroupError> {
     let (count, removed) = (table.count() as u64, view.removed.count);
     if view.count > KEYS_MAX as u64 {
         let (limit, max) = ("keys of the group".into(), KEYS_MAX as u64);
@@ -146,7 +158,7 @@ fn check_change(table: &KeyTable, c: &KeysChange, view: &KeysChangeView) -> Resu
     if table.is_singleton && view.added.count + removed > 0 {
         return invalid("group", "it belongs to a singleton job, whose only key cannot change");
     }
-    if c.replaces && !c.force && !c.dry_run && 2 * removed > count {
+    if change.replaces && !change.force && !change.dry_run && 2 * removed > count {
         return Err(GroupError::TooManyKeysRemoved { removed, count });
     }
     Ok(())
@@ -199,33 +211,46 @@ pub fn add_singleton(
     Ok(())
 }
 
-pub fn list(g: &Group, context: &Context, prefix: &str, first: &KeyName, limit: u32) -> Response {
+pub fn list(
+    group: &Group,
+    context: &Context,
+    prefix: &str,
+    first: &KeyName,
+    limit: u32,
+) -> Response {
     let first = first.clone().max(prefix.into());
-    let keys = g.keys.iter().flat_map(|table| table.live_from(&first));
+    let keys = group.keys.iter().flat_map(|table| table.live_from(&first));
     let keys = keys.take_while(|(_, key)| key.name.as_str().starts_with(prefix));
     let view = |(number, key): (i32, &Key)| {
         let p = key_partition(number);
-        let owner = g.owners.get(&p);
+        let owner = group.owners.get(&p);
         KeyView {
             key: key.name.clone(),
             number,
             weight: key.weight,
             state: owner.map_or(OwnerState::Free, |o| o.state),
             owner: owner.map(|o| o.member.clone()),
-            address: g.serving_member(&p).and_then(|(_, m)| m.client.address.clone()),
+            address: group.serving_member(&p).and_then(|(_, m)| m.client.address.clone()),
             token: owner.map(|o| o.token),
-            offset: g.offsets.get(&p).map(|o| o.offset),
-            stall: context.health.and_then(|h| h.stall(g, &p)).map(|x| x.view(&p, context.now_ms)),
-            suspended: g.suspension(&p).cloned(),
+            offset: group.offsets.get(&p).map(|o| o.offset),
+            stall: context
+                .health
+                .and_then(|h| h.stall(group, &p))
+                .map(|x| x.view(&p, context.now_ms)),
+            suspended: group.suspension(&p).cloned(),
         }
     };
     Response::Keys(keys.take(limit as usize).map(view).collect())
 }
 
 /// The commit with the partitions of its keys. The last owner of a removed key may still commit.
-pub fn resolve_commit(g: &Group, keys: &[KeyName], commit: &Commit) -> Result<Commit, GroupError> {
+pub fn resolve_commit(
+    group: &Group,
+    keys: &[KeyName],
+    commit: &Commit,
+) -> Result<Commit, GroupError> {
     let resolve = |(key, o): (&KeyName, &CommitOffset)| {
-        let found = g.keys.as_ref().and_then(|table| table.find(key));
+        let found = group.keys.as_ref().and_then(|table| table.find(key));
         let (number, _) = found.ok_or_else(|| GroupError::UnknownKey { key: key.clone() })?;
         Ok(CommitOffset { partition: key_partition(number), ..o.clone() })
     };
@@ -233,11 +258,11 @@ pub fn resolve_commit(g: &Group, keys: &[KeyName], commit: &Commit) -> Result<Co
     Ok(Commit { member: commit.member.clone(), offsets })
 }
 
-pub fn fetch_offset(g: &Group, key: &KeyName) -> Result<Response, GroupError> {
-    let found = g.keys.as_ref().and_then(|table| table.find(key));
+pub fn fetch_offset(group: &Group, key: &KeyName) -> Result<Response, GroupError> {
+    let found = group.keys.as_ref().and_then(|table| table.find(key));
     let (number, _) = found.ok_or_else(|| GroupError::UnknownKey { key: key.clone() })?;
     let p = key_partition(number);
-    let view = g.offsets.get(&p).map(|o| offsets::offset_view(g, &p, o));
+    let view = group.offsets.get(&p).map(|o| offsets::offset_view(group, &p, o));
     Ok(Response::Offsets(view.into_iter().collect()))
 }
 

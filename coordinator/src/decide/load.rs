@@ -27,14 +27,14 @@ pub struct ClosedSlot {
 
 /// Adds a slot to the history, and decides it if the group is stable.
 pub fn close_slot(
-    g: &Group,
+    group: &Group,
     image: &Metadata,
     open: &OpenSlot,
     mut of: Measurements,
 ) -> ClosedSlot {
-    of.measured.history = Arc::new(of.measured.history.close_slot(g, open, of.wall_ms));
-    let input = AssignmentInput::of(g, &g.topics, image);
-    let peaks = Weighed::of(g, &input, &of).map(|w| {
+    of.measured.history = Arc::new(of.measured.history.close_slot(group, open, of.wall_ms));
+    let input = AssignmentInput::of(group, &group.topics, image);
+    let peaks = Weighed::of(group, &input, &of).map(|w| {
         let members = w.member_rows(w.present_owners().into_iter());
         [&members, &w.shares.rows].map(|rows| rows.iter().map(|row| row[0]).fold(0.0, f32::max))
     });
@@ -43,16 +43,16 @@ pub fn close_slot(
         return ClosedSlot { history: of.measured.history, target: None };
     };
     (slot.peak, slot.largest) = (peak, largest);
-    let may_decide = g.state() == GroupState::Stable && g.pause.is_none();
-    let target = may_decide.then(|| assign::target_of(LOAD_ASSIGNOR, g, input, &of));
+    let may_decide = group.state() == GroupState::Stable && group.pause.is_none();
+    let target = may_decide.then(|| assign::target_of(LOAD_ASSIGNOR, group, input, &of));
     let target = target.filter(|t| !t.explanation.moves.is_empty());
-    ClosedSlot { history: of.measured.history, target: target.map(|t| (g.epoch, t)) }
+    ClosedSlot { history: of.measured.history, target: target.map(|t| (group.epoch, t)) }
 }
 
 /// Explains the moves of the target that was just recorded, and bars their return.
 pub fn record_moves(draft: &mut Draft, moves: &[LoadMove]) {
-    let Some(g) = draft.group().filter(|_| !moves.is_empty()) else { return };
-    let left = |x: &LoadMove| Some((LoadId::of(g, &x.moved.partition), x.moved.from.clone()?));
+    let Some(group) = draft.group().filter(|_| !moves.is_empty()) else { return };
+    let left = |x: &LoadMove| Some((LoadId::of(group, &x.moved.partition), x.moved.from.clone()?));
     let left = moves.iter().filter_map(left).collect();
     draft.effects.push(Effect::NoteMoves(left));
     let (explained, others) = moves.split_at(moves.len().min(EXPLAINED_MAX));

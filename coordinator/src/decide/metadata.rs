@@ -94,28 +94,28 @@ fn refresh_settings(draft: &mut Draft, group: &GroupId) -> Option<String> {
 /// Returns the cause of a new target, if topics changed that the group subscribed to.
 fn refresh_topics(draft: &mut Draft, bump: Bump<'_>) -> Option<String> {
     let image = draft.context.metadata;
-    let g = draft.group()?;
-    let mut topics = current_topics(g, image);
-    if topics == g.topics {
+    let group = draft.group()?;
+    let mut topics = current_topics(group, image);
+    if topics == group.topics {
         return None;
     }
     let changed = match bump {
         Bump::If(subscribed) => {
-            subscribed.iter().any(|t| g.topics.get(t) != g.current_topic(image, t))
+            subscribed.iter().any(|t| group.topics.get(t) != group.current_topic(image, t))
         }
         Bump::Done => true,
     };
-    let deleted = deleted_topics(g, image);
+    let deleted = deleted_topics(group, image);
     if !changed {
         if deleted.is_empty() {
             return None;
         }
         // The next change of a subscribed topic counts the other differences, as Kafka's hash of
         // the topics does. Only deleted topics are removed now.
-        topics = g.topics.clone();
+        topics = group.topics.clone();
         topics.retain(|t, _| !deleted.contains(t));
     }
-    let revocations = partitions_to_revoke(g, &deleted);
+    let revocations = partitions_to_revoke(group, &deleted);
     let note = missing_topics_note(image, &deleted);
     draft.add_record(Record::Topics { revision: image.revision, topics, streams: None });
     drop_offsets_of_deleted_topics(draft);
@@ -127,10 +127,11 @@ fn refresh_topics(draft: &mut Draft, bump: Bump<'_>) -> Option<String> {
 }
 
 /// The group's topics that no longer exist under their id.
-fn deleted_topics(g: &Group, image: &Metadata) -> BTreeSet<TopicName> {
-    g.topics
+fn deleted_topics(group: &Group, image: &Metadata) -> BTreeSet<TopicName> {
+    group
+        .topics
         .iter()
-        .filter(|(t, f)| g.current_topic(image, t).is_none_or(|n| n.id != f.id))
+        .filter(|(t, f)| group.current_topic(image, t).is_none_or(|n| n.id != f.id))
         .map(|(t, _)| t.clone())
         .collect()
 }
@@ -138,10 +139,11 @@ fn deleted_topics(g: &Group, image: &Metadata) -> BTreeSet<TopicName> {
 /// The partitions of deleted topics that HTTP members have. A Kafka member is asked at its
 /// next heartbeat, because its grants contain the topic id.
 fn partitions_to_revoke(
-    g: &Group,
+    group: &Group,
     deleted: &BTreeSet<TopicName>,
 ) -> Vec<(MemberId, Vec<Partition>)> {
-    g.members
+    group
+        .members
         .iter()
         .filter(|(_, m)| !m.is_kafka() && m.epoch != STATIC_LEAVE_EPOCH)
         .map(|(id, m)| {
@@ -155,11 +157,11 @@ fn partitions_to_revoke(
 /// Asks an HTTP member to stop these partitions, under a new assignment revision.
 pub fn revoke(draft: &mut Draft, member: MemberId, revoked: Vec<Partition>) {
     let revision = AssignmentRevision(draft.next_token(0));
-    let Some(g) = draft.group() else { return };
-    let Some(m) = g.members.get(&member) else { return };
+    let Some(group) = draft.group() else { return };
+    let Some(m) = group.members.get(&member) else { return };
     let step = Reconciled {
         // Epoch 0: a static member that returned in this draft.
-        epoch: if m.epoch == 0 { g.target_epoch } else { m.epoch },
+        epoch: if m.epoch == 0 { group.target_epoch } else { m.epoch },
         previous_epoch: m.previous_epoch,
         state: MemberState::UnrevokedPartitions,
         revision,

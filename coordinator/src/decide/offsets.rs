@@ -28,8 +28,8 @@ pub fn commit_by_administrator(
     })
 }
 
-pub fn has_external_offsets(limits: &Limits, g: &Group) -> bool {
-    limits.external_offsets && (g.has_kafka_members() || g.is_classic())
+pub fn has_external_offsets(limits: &Limits, group: &Group) -> bool {
+    limits.external_offsets && (group.has_kafka_members() || group.is_classic())
 }
 
 /// Returns the group if Baton stores its offsets. If the upstream stored some too, a member could
@@ -45,10 +45,13 @@ pub fn group_with_offsets<'a>(draft: &'a Draft, group: &GroupId) -> Result<&'a G
 
 /// Refuses the first Kafka member of a group whose offsets are here, for the same reason. A group
 /// with keys has only HTTP members.
-pub fn check_kafka_join(limits: &Limits, g: &Group) -> Result<(), GroupError> {
-    refuse_if(g.keys.is_some(), "it has keys, which Kafka clients cannot have: use another group")?;
+pub fn check_kafka_join(limits: &Limits, group: &Group) -> Result<(), GroupError> {
     refuse_if(
-        limits.external_offsets && !g.offsets.is_empty() && !g.has_kafka_members(),
+        group.keys.is_some(),
+        "it has keys, which Kafka clients cannot have: use another group",
+    )?;
+    refuse_if(
+        limits.external_offsets && !group.offsets.is_empty() && !group.has_kafka_members(),
         "its offsets are in Baton, where Kafka clients do not see them: delete them first",
     )
 }
@@ -72,8 +75,10 @@ pub fn commit_to_empty_group(
 }
 
 /// Whether the key is suspended, and its last owner has stopped.
-pub fn is_parked(draft: &Draft, p: &Partition) -> bool {
-    draft.group().is_some_and(|g| g.suspension(p).is_some() && !g.owners.contains_key(p))
+pub fn is_parked(draft: &Draft, partition: &Partition) -> bool {
+    draft
+        .group()
+        .is_some_and(|g| g.suspension(partition).is_some() && !g.owners.contains_key(partition))
 }
 
 pub fn require_empty(draft: &Draft) -> Result<(), GroupError> {
@@ -140,12 +145,12 @@ fn put_without_token(
 
 /// Records accepted offsets, each under its token.
 pub fn put_offsets(draft: &mut Draft, offsets: &[CommitOffset], seq: u64) {
-    let Some(g) = draft.group() else { return };
+    let Some(group) = draft.group() else { return };
     let (committed_at_ms, time_ms, exists) =
-        (draft.context.wall_us / 1000, draft.context.time_ms, g.metadata_revision);
+        (draft.context.wall_us / 1000, draft.context.time_ms, group.metadata_revision);
     let ids: Vec<(u128, u64)> = offsets
         .iter()
-        .map(|o| topic_id(draft, g, &o.partition.topic).unwrap_or((0, exists)))
+        .map(|o| topic_id(draft, group, &o.partition.topic).unwrap_or((0, exists)))
         .collect();
     for (o, (topic_id, metadata_revision)) in offsets.iter().zip(ids) {
         let committed = CommittedOffset {
@@ -166,32 +171,32 @@ pub fn put_offsets(draft: &mut Draft, offsets: &[CommitOffset], seq: u64) {
     }
 }
 
-pub fn check_offset(o: &CommitOffset) -> Result<(), CommitError> {
-    if o.offset < 0 {
+pub fn check_offset(offset: &CommitOffset) -> Result<(), CommitError> {
+    if offset.offset < 0 {
         return Err(CommitError::InvalidOffset);
     }
-    if o.metadata.len() > METADATA_MAX {
+    if offset.metadata.len() > METADATA_MAX {
         return Err(CommitError::MetadataTooLarge);
     }
     Ok(())
 }
 
-fn partition_exists(draft: &Draft, p: &Partition) -> bool {
-    if p.topic.is_keys() {
-        return draft.group().is_some_and(|g| g.has_partition(p));
+fn partition_exists(draft: &Draft, partition: &Partition) -> bool {
+    if partition.topic.is_keys() {
+        return draft.group().is_some_and(|g| g.has_partition(partition));
     }
-    let topic = draft.context.metadata.topics.get(&p.topic);
-    topic.is_some_and(|t| (0..t.partitions).contains(&p.partition))
+    let topic = draft.context.metadata.topics.get(&partition.topic);
+    topic.is_some_and(|t| (0..t.partitions).contains(&partition.partition))
 }
 
-pub fn offset_view(g: &Group, p: &Partition, o: &CommittedOffset) -> OffsetView {
+pub fn offset_view(group: &Group, partition: &Partition, offset: &CommittedOffset) -> OffsetView {
     OffsetView {
-        partition: p.clone(),
-        offset: o.offset,
-        metadata: o.metadata.clone(),
-        leader_epoch: o.leader_epoch,
-        committed_at_ms: o.committed_at_ms,
-        key: g.key_of(p).cloned(),
+        partition: partition.clone(),
+        offset: offset.offset,
+        metadata: offset.metadata.clone(),
+        leader_epoch: offset.leader_epoch,
+        committed_at_ms: offset.committed_at_ms,
+        key: group.key_of(partition).cloned(),
     }
 }
 
@@ -205,14 +210,15 @@ pub fn fetch(
 }
 
 /// The offsets of a group, of one topic or of one partition. Reads only those that it returns.
-pub fn list(g: &Group, topic: Option<&TopicName>, partition: Option<i32>) -> Response {
+pub fn list(group: &Group, topic: Option<&TopicName>, partition: Option<i32>) -> Response {
     let is_wanted = |(p, _): &(&Partition, _)| partition.is_none_or(|n| p.partition == n);
-    let view = |(p, o)| offset_view(g, p, o);
+    let view = |(p, o)| offset_view(group, p, o);
     let Some(topic) = topic else {
-        return Response::Offsets(g.offsets.iter().filter(is_wanted).map(view).collect());
+        return Response::Offsets(group.offsets.iter().filter(is_wanted).map(view).collect());
     };
     let first = Partition::new(topic.clone(), partition.unwrap_or(i32::MIN));
-    let wanted = g.offsets.iter_from(&first).take_while(|x| x.0.topic == *topic && is_wanted(x));
+    let wanted =
+        group.offsets.iter_from(&first).take_while(|x| x.0.topic == *topic && is_wanted(x));
     Response::Offsets(wanted.map(view).collect())
 }
 
@@ -249,11 +255,11 @@ pub fn delete(
 
 /// The id of a topic and the metadata revision that it comes from. The recorded metadata of the
 /// group takes precedence over the image, unless no member is left to keep it up to date.
-pub fn topic_id(draft: &Draft, g: &Group, topic: &TopicName) -> Option<(u128, u64)> {
+pub fn topic_id(draft: &Draft, group: &Group, topic: &TopicName) -> Option<(u128, u64)> {
     let image = draft.context.metadata;
-    let recorded = g.topics.get(topic).map(|t| (t.id, g.metadata_revision));
+    let recorded = group.topics.get(topic).map(|t| (t.id, group.metadata_revision));
     let current = || image.topics.get(topic).map(|t| (t.id, image.revision));
-    if g.members_count() == 0 && g.holds.is_empty() && !draft.image_is_behind() {
+    if group.members_count() == 0 && group.holds.is_empty() && !draft.image_is_behind() {
         current().or(recorded)
     } else {
         recorded.or_else(current)

@@ -34,24 +34,24 @@ pub struct Removal {
 
 impl Removal {
     /// The member no longer uses any of its partitions.
-    pub fn stopped(m: &Member) -> Removal {
-        Removal { freed: partitions_of(m), held: Vec::new(), fence: false }
+    pub fn stopped(member: &Member) -> Removal {
+        Removal { freed: partitions_of(member), held: Vec::new(), fence: false }
     }
     /// The member did not say that it has stopped. Its partitions are held, except those of a Kafka
     /// member: it has no deadline, so no hold makes it stop. A static member that left temporarily
     /// has said that it stopped (`safety.md` 12).
-    pub fn unannounced(m: &Member) -> Removal {
-        if m.has_lease() && m.epoch != STATIC_LEAVE_EPOCH {
-            Removal { freed: Vec::new(), held: partitions_of(m), fence: false }
+    pub fn unannounced(member: &Member) -> Removal {
+        if member.has_lease() && member.epoch != STATIC_LEAVE_EPOCH {
+            Removal { freed: Vec::new(), held: partitions_of(member), fence: false }
         } else {
-            Removal::stopped(m)
+            Removal::stopped(member)
         }
     }
 }
 
 /// All partitions that the member may be using: assigned and pending revocation.
-pub fn partitions_of(m: &Member) -> Vec<Partition> {
-    m.grants().map(|(p, ..)| p.clone()).collect()
+pub fn partitions_of(member: &Member) -> Vec<Partition> {
+    member.grants().map(|(p, ..)| p.clone()).collect()
 }
 
 pub fn record_static_leave(draft: &mut Draft, member: &MemberId) {
@@ -153,8 +153,8 @@ pub fn release_holds_of(
     newest: FencingToken,
     why: &str,
 ) {
-    let Some(g) = draft.group() else { return };
-    let ended: Vec<(Partition, FencingToken)> = g
+    let Some(group) = draft.group() else { return };
+    let ended: Vec<(Partition, FencingToken)> = group
         .holds_of(member, incarnation)
         .filter(|(_, h)| h.token <= newest)
         .take(draft.context.step_max)
@@ -202,8 +202,8 @@ pub fn remove_member(draft: &mut Draft, member: &MemberId, removal: Removal) -> 
 /// Removes an HTTP member that left temporarily, because a Kafka member takes its instance id. The
 /// partitions are free: they cannot be handed over between the protocols.
 pub fn replace_http_member(draft: &mut Draft, holder: &MemberId, new: &MemberId) {
-    let Some(m) = draft.member(holder) else { return };
-    let removal = Removal::stopped(m);
+    let Some(member) = draft.member(holder) else { return };
+    let removal = Removal::stopped(member);
     remove_member(draft, holder, removal);
     draft.bump_epoch(
         HistoryKind::Replaced,

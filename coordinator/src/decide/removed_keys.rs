@@ -13,9 +13,9 @@ use crate::{
 
 /// The timestamp for keys that are removed now. Returns `None` if they cannot be kept, because the
 /// state budget is nearly exhausted.
-pub fn removal_time(c: &Context) -> Option<RemovalTime> {
-    let keeps = !c.room.budget.is_tight();
-    keeps.then_some(RemovalTime { wall_ms: c.wall_us / 1_000, time_ms: c.time_ms })
+pub fn removal_time(context: &Context) -> Option<RemovalTime> {
+    let keeps = !context.room.budget.is_tight();
+    keeps.then_some(RemovalTime { wall_ms: context.wall_us / 1_000, time_ms: context.time_ms })
 }
 
 /// Returns a cutoff in the shard's time: keys that were removed at or before it must be forgotten.
@@ -27,8 +27,8 @@ pub fn removal_time(c: &Context) -> Option<RemovalTime> {
 ///   budget of 128 MiB, that is when less than 8 MiB is free.
 /// - Above [`KEYS_MAX`] removed keys, the oldest expire first, and keys that were removed together
 ///   expire together. After two removals of 60,000 keys each, only the second can be undone.
-pub fn expired_until(g: &Group, budget: Budget, time_ms: u64) -> Option<u64> {
-    let mut times: Vec<u64> = g.removed_keys.values().map(|key| key.at.time_ms).collect();
+pub fn expired_until(group: &Group, budget: Budget, time_ms: u64) -> Option<u64> {
+    let mut times: Vec<u64> = group.removed_keys.values().map(|key| key.at.time_ms).collect();
     let is_expired = |at: &u64| budget.is_tight() || at + REMOVED_KEY_MS <= time_ms;
     let expired = times.iter().copied().filter(is_expired).max();
     let excess = times.len().checked_sub(KEYS_MAX + 1).map(|n| *times.select_nth_unstable(n).1);
@@ -43,16 +43,18 @@ pub fn expire(draft: &mut Draft) {
 }
 
 /// Lists up to `limit` removed keys whose names begin with `prefix`, starting at `first`.
-pub fn list(g: &Group, prefix: &str, first: &KeyName, limit: u32) -> Response {
-    let keys = g.removed_keys.iter_from(&first.clone().max(prefix.into()));
+pub fn list(group: &Group, prefix: &str, first: &KeyName, limit: u32) -> Response {
+    let keys = group.removed_keys.iter_from(&first.clone().max(prefix.into()));
     let keys = keys.take_while(|(name, _)| name.as_str().starts_with(prefix));
-    Response::RemovedKeys(keys.take(limit as usize).map(|(name, key)| view(g, name, key)).collect())
+    Response::RemovedKeys(
+        keys.take(limit as usize).map(|(name, key)| view(group, name, key)).collect(),
+    )
 }
 
 /// Describes a removed key. Until its owner has released it, the owner can still commit, so the
 /// offset comes from the group's live offsets.
-pub fn view(g: &Group, name: &KeyName, key: &RemovedKey) -> RemovedKeyView {
-    let of_owner = || g.offsets.get(&key_partition(g.keys.as_ref()?.find(name)?.0));
+pub fn view(group: &Group, name: &KeyName, key: &RemovedKey) -> RemovedKeyView {
+    let of_owner = || group.offsets.get(&key_partition(group.keys.as_ref()?.find(name)?.0));
     RemovedKeyView {
         key: name.clone(),
         weight: key.weight,

@@ -97,10 +97,10 @@ pub fn check_request(group: &GroupId, command: &Command, limits: &Limits) -> Che
     }
 }
 
-fn commit(c: &Commit) -> Check {
-    c.member.iter().try_for_each(|m| id("member_id", m.member.as_str()))?;
-    count("offsets", c.offsets.len(), OFFSETS_MAX)?;
-    c.offsets.iter().try_for_each(|o| topic("offsets", &o.partition.topic))
+fn commit(commit: &Commit) -> Check {
+    commit.member.iter().try_for_each(|m| id("member_id", m.member.as_str()))?;
+    count("offsets", commit.offsets.len(), OFFSETS_MAX)?;
+    commit.offsets.iter().try_for_each(|o| topic("offsets", &o.partition.topic))
 }
 
 fn keys(command: &KeysCommand) -> Check {
@@ -122,24 +122,24 @@ fn keys(command: &KeysCommand) -> Check {
     }
 }
 
-fn keys_change(c: &KeysChange) -> Check {
-    let field = if c.replaces { "keys" } else { "add" };
-    count(field, c.add.len(), KEYS_MAX)?;
-    count("remove", c.remove.len(), KEYS_MAX)?;
-    c.remove.iter().try_for_each(|key| id("remove", key.as_str()))?;
-    count("suspend", c.suspend.len(), NAMED_KEYS_MAX)?;
-    count("resume", c.resume.len(), KEYS_MAX)?;
-    c.suspend.iter().try_for_each(|key| id("suspend", key.as_str()))?;
-    c.resume.iter().try_for_each(|key| id("resume", key.as_str()))?;
-    text("reason", &c.reason, NAME_MAX)?;
-    if let Some(key) = c.suspend.intersection(&c.resume).next() {
+fn keys_change(change: &KeysChange) -> Check {
+    let field = if change.replaces { "keys" } else { "add" };
+    count(field, change.add.len(), KEYS_MAX)?;
+    count("remove", change.remove.len(), KEYS_MAX)?;
+    change.remove.iter().try_for_each(|key| id("remove", key.as_str()))?;
+    count("suspend", change.suspend.len(), NAMED_KEYS_MAX)?;
+    count("resume", change.resume.len(), KEYS_MAX)?;
+    change.suspend.iter().try_for_each(|key| id("suspend", key.as_str()))?;
+    change.resume.iter().try_for_each(|key| id("resume", key.as_str()))?;
+    text("reason", &change.reason, NAME_MAX)?;
+    if let Some(key) = change.suspend.intersection(&change.resume).next() {
         return Err(invalid("suspend", format!("\"{key}\" is also being resumed")));
     }
-    c.add.iter().try_for_each(|(key, weight)| {
+    change.add.iter().try_for_each(|(key, weight)| {
         id(field, key.as_str())?;
         let detail = match weight.filter(|w| !(1..=WEIGHT_MAX).contains(w)) {
             Some(w) => format!("the weight {w} of \"{key}\" is not in 1 to {WEIGHT_MAX}"),
-            None if c.remove.contains(key) => format!("\"{key}\" is also being removed"),
+            None if change.remove.contains(key) => format!("\"{key}\" is also being removed"),
             None => return Ok(()),
         };
         Err(invalid(field, detail))
@@ -163,25 +163,29 @@ fn plan(changes: &PlanChanges, limits: &Limits) -> Check {
     check_assignor(limits, changes.assignor.as_ref())
 }
 
-fn heartbeat(h: &Heartbeat, limits: &Limits) -> Check {
-    id("member_id", h.member.as_str())?;
-    h.instance_id.iter().try_for_each(|i| id("instance_id", i.as_str()))?;
-    h.rack.iter().try_for_each(|r| id("rack", r))?;
-    h.client.address.iter().try_for_each(|a| id("address", a))?;
-    h.assignor.iter().try_for_each(|a| id("assignor", a))?;
-    subscription(h.subscribed_topics.as_ref(), h.subscribed_regex.as_deref(), limits)?;
-    count("give_up", h.give_up.len(), GIVE_UP_MAX)?;
-    for (p, reason) in &h.give_up {
+fn heartbeat(heartbeat: &Heartbeat, limits: &Limits) -> Check {
+    id("member_id", heartbeat.member.as_str())?;
+    heartbeat.instance_id.iter().try_for_each(|i| id("instance_id", i.as_str()))?;
+    heartbeat.rack.iter().try_for_each(|r| id("rack", r))?;
+    heartbeat.client.address.iter().try_for_each(|a| id("address", a))?;
+    heartbeat.assignor.iter().try_for_each(|a| id("assignor", a))?;
+    subscription(
+        heartbeat.subscribed_topics.as_ref(),
+        heartbeat.subscribed_regex.as_deref(),
+        limits,
+    )?;
+    count("give_up", heartbeat.give_up.len(), GIVE_UP_MAX)?;
+    for (p, reason) in &heartbeat.give_up {
         topic("give_up", &p.topic)?;
         text("give_up", reason, REASON_MAX)?;
     }
-    count("prepared", h.prepared.len(), PREPARED_MAX)?;
-    for (p, report) in &h.prepared {
+    count("prepared", heartbeat.prepared.len(), PREPARED_MAX)?;
+    for (p, report) in &heartbeat.prepared {
         topic("prepared", &p.topic)?;
         text("prepared", report.error.as_deref().unwrap_or_default(), REASON_MAX)?;
     }
-    h.stalled.iter().try_for_each(|report| topic("stalled", &report.topic))?;
-    let Some(owned) = &h.owned else { return Ok(()) };
+    heartbeat.stalled.iter().try_for_each(|report| topic("stalled", &report.topic))?;
+    let Some(owned) = &heartbeat.owned else { return Ok(()) };
     count("owned", owned.len(), OWNED_MAX)?;
     // Looks at one partition of each topic.
     let mut next = owned.first();
@@ -193,31 +197,38 @@ fn heartbeat(h: &Heartbeat, limits: &Limits) -> Check {
     Ok(())
 }
 
-fn consumer_heartbeat(h: &ConsumerHeartbeat, limits: &Limits) -> Check {
-    member_ids(&h.member, h.instance_id.as_ref())?;
-    member_ids(&h.made_id, None)?;
-    h.rack.iter().try_for_each(|r| id("rack_id", r))?;
-    h.assignor.iter().try_for_each(|a| text("server_assignor", a, NAME_MAX))?;
-    text("client_id", &h.client.id, NAME_MAX)?;
-    text("client_host", &h.client.host, NAME_MAX)?;
-    let owned = h.owned.iter().flat_map(|o| o.values()).map(BTreeSet::len).sum();
+fn consumer_heartbeat(heartbeat: &ConsumerHeartbeat, limits: &Limits) -> Check {
+    member_ids(&heartbeat.member, heartbeat.instance_id.as_ref())?;
+    member_ids(&heartbeat.made_id, None)?;
+    heartbeat.rack.iter().try_for_each(|r| id("rack_id", r))?;
+    heartbeat.assignor.iter().try_for_each(|a| text("server_assignor", a, NAME_MAX))?;
+    text("client_id", &heartbeat.client.id, NAME_MAX)?;
+    text("client_host", &heartbeat.client.host, NAME_MAX)?;
+    let owned = heartbeat.owned.iter().flat_map(|o| o.values()).map(BTreeSet::len).sum();
     count("topic_partitions", owned, OWNED_MAX)?;
-    subscription(h.subscribed_topics.as_ref(), h.subscribed_regex.as_deref(), limits)
+    subscription(
+        heartbeat.subscribed_topics.as_ref(),
+        heartbeat.subscribed_regex.as_deref(),
+        limits,
+    )
 }
 
-fn streams_heartbeat(s: &StreamsHeartbeat, limits: &Limits) -> Check {
-    member_ids(&s.member, s.instance_id.as_ref())?;
-    s.rack.iter().try_for_each(|r| id("rack_id", r))?;
-    text("client_id", &s.client.id, NAME_MAX)?;
-    text("client_host", &s.client.host, NAME_MAX)?;
-    let reported = [&s.active, &s.standby, &s.warmup].into_iter().flatten().map(|l| l.len());
-    let offsets = [&s.offsets, &s.end_offsets].into_iter().flatten().map(Vec::len);
+fn streams_heartbeat(heartbeat: &StreamsHeartbeat, limits: &Limits) -> Check {
+    member_ids(&heartbeat.member, heartbeat.instance_id.as_ref())?;
+    heartbeat.rack.iter().try_for_each(|r| id("rack_id", r))?;
+    text("client_id", &heartbeat.client.id, NAME_MAX)?;
+    text("client_host", &heartbeat.client.host, NAME_MAX)?;
+    let reported = [&heartbeat.active, &heartbeat.standby, &heartbeat.warmup]
+        .into_iter()
+        .flatten()
+        .map(|l| l.len());
+    let offsets = [&heartbeat.offsets, &heartbeat.end_offsets].into_iter().flatten().map(Vec::len);
     count("tasks", reported.chain(offsets).sum(), TASKS_MAX)?;
-    let texts = s.process.iter().chain(s.endpoint.iter().map(|e| &e.host));
+    let texts = heartbeat.process.iter().chain(heartbeat.endpoint.iter().map(|e| &e.host));
     texts.into_iter().try_for_each(|t| count("process_id", t.len(), NAME_MAX))?;
-    let tags = s.tags.iter().flatten().map(|(k, v)| k.len() + v.len());
+    let tags = heartbeat.tags.iter().flatten().map(|(k, v)| k.len() + v.len());
     count("client_tags", tags.sum(), TEXTS_MAX)?;
-    s.topology.as_ref().map_or(Ok(()), |t| check_topology(t, limits))
+    heartbeat.topology.as_ref().map_or(Ok(()), |t| check_topology(t, limits))
 }
 
 fn check_topology(topology: &Topology, limits: &Limits) -> Check {

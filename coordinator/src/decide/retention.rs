@@ -57,23 +57,24 @@ pub fn expire_offsets(draft: &mut Draft, id: &GroupId) {
 
 /// Drops the offsets of topics that were deleted, or deleted and created again.
 pub fn drop_offsets_of_deleted_topics(draft: &mut Draft) {
-    let Some(g) = draft.group() else { return };
+    let Some(group) = draft.group() else { return };
     let partitions: Vec<Partition> =
-        offsets_of_deleted_topics(g, draft.context.metadata).cloned().collect();
+        offsets_of_deleted_topics(group, draft.context.metadata).cloned().collect();
     if !partitions.is_empty() {
         draft.add_record(Record::OffsetsExpired { partitions });
     }
 }
 
 fn offsets_of_deleted_topics<'a>(
-    g: &'a Group,
+    group: &'a Group,
     image: &'a Metadata,
 ) -> impl Iterator<Item = &'a Partition> {
-    let behind = image.revision < g.metadata_revision;
-    g.offsets
+    let behind = image.revision < group.metadata_revision;
+    group
+        .offsets
         .iter()
         .filter(move |(p, o)| {
-            !behind && g.current_topic(image, &p.topic).is_none_or(|t| t.id != o.topic_id)
+            !behind && group.current_topic(image, &p.topic).is_none_or(|t| t.id != o.topic_id)
         })
         .map(|(p, _)| p)
 }

@@ -19,10 +19,13 @@ pub fn follow_session_setting(draft: &mut Draft, id: &MemberId, session_ms: u64)
 /// member without a lease. Otherwise the old session has to pass first, see
 /// [`lower_enforced_session`] (`safety.md` 11).
 pub fn set_session_timeout(draft: &mut Draft, id: &MemberId, advertised_ms: u64) {
-    let Some(m) = draft.member(id) else { return };
-    let enforced_ms =
-        if m.has_lease() { m.session_enforced_ms.max(advertised_ms) } else { advertised_ms };
-    if (m.session_advertised_ms, m.session_enforced_ms) != (advertised_ms, enforced_ms) {
+    let Some(member) = draft.member(id) else { return };
+    let enforced_ms = if member.has_lease() {
+        member.session_enforced_ms.max(advertised_ms)
+    } else {
+        advertised_ms
+    };
+    if (member.session_advertised_ms, member.session_enforced_ms) != (advertised_ms, enforced_ms) {
         draft.add_record(Record::Session { member: id.clone(), advertised_ms, enforced_ms });
     }
 }
@@ -44,10 +47,10 @@ pub fn lower_enforced_session(draft: &mut Draft, member: &MemberId, advertised_m
 
 /// The heartbeat interval for the member's next request. A member that is not yet at the target
 /// gets the shorter pending interval, so that partitions change owners quickly.
-pub fn next_interval_ms(g: &Group, m: &Member) -> u64 {
-    let pending = m.state != MemberState::Stable || m.epoch != g.reachable_epoch();
-    let steady = g.heartbeat_interval_ms();
-    match g.config.pending_interval_ms {
+pub fn next_interval_ms(group: &Group, member: &Member) -> u64 {
+    let pending = member.state != MemberState::Stable || member.epoch != group.reachable_epoch();
+    let steady = group.heartbeat_interval_ms();
+    match group.config.pending_interval_ms {
         short if pending && short > 0 => short.min(steady),
         _ => steady,
     }

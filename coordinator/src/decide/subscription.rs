@@ -95,17 +95,17 @@ pub fn update_member_metadata(
         });
     }
     let mut change = Change { subscription: names || regex, bump: names, ..Change::default() };
-    let Some(g) = draft.group() else { return Ok(change) };
+    let Some(group) = draft.group() else { return Ok(change) };
     if regex {
         match &now.regex {
             // KAFKA-19899: removing the expression is a change too.
             None => change.bump = true,
-            Some(r) if g.members_with_regex(r) == 1 => change.unresolved = true,
-            Some(r) => change.bump |= g.regexes.contains_key(r),
+            Some(r) if group.members_with_regex(r) == 1 => change.unresolved = true,
+            Some(r) => change.bump |= group.regexes.contains_key(r),
         }
     }
     if !change.bump {
-        change.preference = changed_preference(g, draft.context.limits, before, now);
+        change.preference = changed_preference(group, draft.context.limits, before, now);
         change.bump = change.preference.is_some();
     }
     forget_regex(draft, before.regex.as_ref().filter(|_| regex));
@@ -113,19 +113,19 @@ pub fn update_member_metadata(
 }
 
 fn changed_preference(
-    g: &Group,
+    group: &Group,
     limits: &Limits,
     before: &MemberMetadata,
     now: &MemberMetadata,
 ) -> Option<&'static str> {
-    if before.assignor != now.assignor && assignor_changed(g, limits) {
+    if before.assignor != now.assignor && assignor_changed(group, limits) {
         Some("assignor")
     } else if before.capacity.unwrap_or(1) != now.capacity.unwrap_or(1)
-        && used_assignor(g, limits).uses_loads()
+        && used_assignor(group, limits).uses_loads()
     {
         Some("capacity")
     } else if before.rack != now.rack
-        && (used_assignor(g, limits).uses_zones() || g.config.standby_replicas > 0)
+        && (used_assignor(group, limits).uses_zones() || group.config.standby_replicas > 0)
     {
         Some("rack")
     } else if before.profile != now.profile {
@@ -175,21 +175,21 @@ pub fn previously_subscribed_topics(draft: &Draft) -> BTreeSet<TopicName> {
 /// created, or the last job is long ago.
 pub fn schedule_regex_refresh(draft: &mut Draft, before: &RegexSnapshot, unresolved: bool) {
     let (image, c) = (draft.context.metadata, &draft.context);
-    let Some(g) = draft.group() else { return };
+    let Some(group) = draft.group() else { return };
     let now = c.now_ms;
     let last = c.regexes_at.filter(|_| before.resolved > 0);
-    if g.regex_subscribers.is_empty()
+    if group.regex_subscribers.is_empty()
         || c.resolving
         || last.is_some_and(|at| now <= at + regexes::REFRESH_MIN_MS)
     {
         return;
     }
     let is_due = unresolved
-        || g.regex_subscribers.len() != before.resolved
+        || group.regex_subscribers.len() != before.resolved
         || before.revision < image.topics_made_at
         || last.is_some_and(|at| now > at + regexes::REFRESH_MS);
     if is_due {
-        draft.regexes_to_resolve = Some(g.regex_subscribers.keys().cloned().collect());
+        draft.regexes_to_resolve = Some(group.regex_subscribers.keys().cloned().collect());
     }
 }
 

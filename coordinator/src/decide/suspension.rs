@@ -36,11 +36,11 @@ fn record(
     suspension: Option<Suspension>,
     (action, reason): (String, String),
 ) {
-    let Some(g) = draft.group().filter(|_| !numbers.is_empty()) else { return };
+    let Some(group) = draft.group().filter(|_| !numbers.is_empty()) else { return };
     let partitions: Vec<Partition> = numbers.iter().copied().map(key_partition).collect();
     let separator = if reason.is_empty() { "" } else { ": " };
-    let cause = format!("{action} {}{separator}{reason}", g.labels(&partitions));
-    let names = g.key_names(partitions.iter().take(NAMED_KEYS_MAX)).into_values();
+    let cause = format!("{action} {}{separator}{reason}", group.labels(&partitions));
+    let names = group.key_names(partitions.iter().take(NAMED_KEYS_MAX)).into_values();
     let kind =
         if suspension.is_some() { HistoryKind::KeysSuspended } else { HistoryKind::KeysResumed };
     draft.add_record(Record::Suspended { numbers, suspension: suspension.map(Into::into) });

@@ -19,16 +19,16 @@ use crate::{
 use std::collections::BTreeMap;
 
 /// The assignor that the next target will use.
-pub fn used_assignor(g: &Group, limits: &Limits) -> &'static dyn Assignor {
-    assignor_named(g.assignor(limits.default_assignor()))
+pub fn used_assignor(group: &Group, limits: &Limits) -> &'static dyn Assignor {
+    assignor_named(group.assignor(limits.default_assignor()))
 }
 
 /// Whether the next target will use a different assignor from the last one, although no new target
 /// is due.
-pub fn assignor_changed(g: &Group, limits: &Limits) -> bool {
-    let last = &g.target_inputs.assignor;
-    let is_due = g.epoch > g.target_epoch || g.members.is_empty();
-    !is_due && !last.is_empty() && g.assignor(limits.default_assignor()) != last
+pub fn assignor_changed(group: &Group, limits: &Limits) -> bool {
+    let last = &group.target_inputs.assignor;
+    let is_due = group.epoch > group.target_epoch || group.members.is_empty();
+    !is_due && !last.is_empty() && group.assignor(limits.default_assignor()) != last
 }
 
 /// What differs between the inputs of the last target and those of a new one, as a sentence. None
@@ -36,13 +36,13 @@ pub fn assignor_changed(g: &Group, limits: &Limits) -> bool {
 ///
 /// Only inputs that no record contains are compared: the assignor, which also depends on the limits
 /// of the leader, and the layouts of topics.
-pub fn changed_input(g: &Group, image: &Metadata, limits: &Limits) -> Option<String> {
-    let before = &g.target_inputs;
-    if assignor_changed(g, limits) {
-        let now = g.assignor(limits.default_assignor());
+pub fn changed_input(group: &Group, image: &Metadata, limits: &Limits) -> Option<String> {
+    let before = &group.target_inputs;
+    if assignor_changed(group, limits) {
+        let now = group.assignor(limits.default_assignor());
         return Some(format!("the assignor changed from {} to {now}", before.assignor));
     }
-    if g.epoch > g.target_epoch || before.assignor.is_empty() {
+    if group.epoch > group.target_epoch || before.assignor.is_empty() {
         return None;
     }
     let assignor = assignor_named(&before.assignor);
@@ -52,7 +52,7 @@ pub fn changed_input(g: &Group, image: &Metadata, limits: &Limits) -> Option<Str
                 || (assignor.uses_loads() && c.weights > before.metadata_revision)
         })
     };
-    let topic = g.topics.keys().find(is_newer)?;
+    let topic = group.topics.keys().find(is_newer)?;
     Some(format!("the layout of topic {topic} changed"))
 }
 
@@ -96,11 +96,11 @@ pub fn update_target(draft: &mut Draft) {
 }
 
 fn compute_target(draft: &mut Draft) {
-    let Some(g) = draft.group() else { return };
-    if g.epoch == g.target_epoch || g.members.is_empty() || !draft.context.may_assign {
+    let Some(group) = draft.group() else { return };
+    if group.epoch == group.target_epoch || group.members.is_empty() || !draft.context.may_assign {
         return;
     }
-    match g.kind() {
+    match group.kind() {
         GroupKind::Consumer => compute_partition_target(draft),
         GroupKind::Streams(_) => {
             record_task_target(draft);
@@ -122,12 +122,12 @@ fn compute_partition_target(draft: &mut Draft) {
         draft.needs_target_job = true;
         return;
     }
-    let Some(g) = group_to_assign(draft) else { return };
-    let (name, image) = (g.assignor(limits.default_assignor()), draft.context.metadata);
-    let target = next_target(name, &g, image, &measurements(draft));
-    let epoch = g.epoch;
+    let Some(group) = group_to_assign(draft) else { return };
+    let (name, image) = (group.assignor(limits.default_assignor()), draft.context.metadata);
+    let target = next_target(name, &group, image, &measurements(draft));
+    let epoch = group.epoch;
     // While the group is shared, the next record would copy it.
-    drop(g);
+    drop(group);
     match target {
         Ok(target) => {
             let (assignment, inputs) = (target.assignment.clone(), target.inputs.clone());
@@ -161,9 +161,9 @@ fn record_target(draft: &mut Draft, record: Record, target: &NextTarget) {
 
 /// Records the target of a streams group for the current group epoch.
 pub fn record_task_target(draft: &mut Draft) {
-    let Some(g) = group_to_assign(draft) else { return };
-    let Some(s) = g.as_streams() else { return };
-    let target = next_tasks(&g, s, draft.streams_memory());
+    let Some(group) = group_to_assign(draft) else { return };
+    let Some(s) = group.as_streams() else { return };
+    let target = next_tasks(&group, s, draft.streams_memory());
     let mut inputs = TargetInputs::default();
     let mut assignment = BTreeMap::new();
     for (id, (active, standby)) in target {
@@ -172,7 +172,7 @@ pub fn record_task_target(draft: &mut Draft) {
             inputs.standbys.insert(id, standby);
         }
     }
-    let epoch = g.epoch;
+    let epoch = group.epoch;
     draft.add_record(Record::Target { epoch, assignment, inputs });
 }
 
@@ -182,21 +182,21 @@ fn fill_places(draft: &mut Draft) {
     if draft.records.is_empty() {
         return;
     }
-    let Some(g) = draft.group() else { return };
-    let is_free = |m: &MemberId| !g.members.contains_key(m);
+    let Some(group) = draft.group() else { return };
+    let is_free = |m: &MemberId| !group.members.contains_key(m);
     let mut free: Vec<_> =
-        g.target.iter().filter(|(m, place)| is_free(m) && !place.is_empty()).collect();
+        group.target.iter().filter(|(m, place)| is_free(m) && !place.is_empty()).collect();
     if free.is_empty() {
         return;
     }
     let mut taken = Vec::new();
-    for (to, m) in &g.members {
-        if g.target.contains_key(to) || m.draining || m.epoch == STATIC_LEAVE_EPOCH {
+    for (to, m) in &group.members {
+        if group.target.contains_key(to) || m.draining || m.epoch == STATIC_LEAVE_EPOCH {
             continue;
         }
         let fits = free.iter().position(|(_, place)| {
             m.profile.max_partitions.is_none_or(|max| place.len() <= max as usize)
-                && place.iter().all(|p| g.subscribes(m, &p.topic))
+                && place.iter().all(|p| group.subscribes(m, &p.topic))
         });
         if let Some(at) = fits {
             taken.push((free.remove(at).0.clone(), to.clone()));
@@ -232,37 +232,37 @@ pub fn apply_moves_by_load(draft: &mut Draft, epoch: Epoch, target: &NextTarget)
 /// raises no epoch. If an input has changed since the start of the job, the next target follows.
 pub fn apply_computed_target(draft: &mut Draft, epoch: Epoch, target: &NextTarget) {
     let NextTarget { assignment, inputs, instances, .. } = target;
-    let Some(g) = draft.group() else { return };
-    let is_paused = g.pause.is_some();
-    if epoch <= g.target_epoch || epoch > g.epoch || g.members.is_empty() || is_paused {
+    let Some(group) = draft.group() else { return };
+    let is_paused = group.pause.is_some();
+    if epoch <= group.target_epoch || epoch > group.epoch || group.members.is_empty() || is_paused {
         return;
     }
     // Other groups have taken the room since the job began. The next job leaves the partitions out.
     let partitions = assignment.values().map(|set| set.len() as u64).sum();
-    if !draft.context.room.fits_partitions(g, partitions) {
+    if !draft.context.room.fits_partitions(group, partitions) {
         return;
     }
     let current_id = |m: &MemberId| {
-        if g.members.contains_key(m) {
+        if group.members.contains_key(m) {
             return Some(m.clone());
         }
         let instance = instances.get(m)?;
-        g.instances.get(instance).filter(|id| !assignment.contains_key(*id)).cloned()
+        group.instances.get(instance).filter(|id| !assignment.contains_key(*id)).cloned()
     };
     let mut assignment = assignment
         .iter()
         .filter_map(|(m, partitions)| Some((current_id(m)?, partitions.clone())))
         .collect();
-    let kept = keep_unprepared(g, &target.planned, current_id, &mut assignment);
+    let kept = keep_unprepared(group, &target.planned, current_id, &mut assignment);
     // Otherwise each new key or member of a large group would write all partitions to the log.
-    let record = match TargetChanged::between(&g.target, &assignment, epoch, inputs) {
+    let record = match TargetChanged::between(&group.target, &assignment, epoch, inputs) {
         Some(change) => Record::TargetChanged(Box::new(change)),
         None => Record::Target { epoch, assignment, inputs: inputs.clone() },
     };
     record_target(draft, record, target);
     // A static member's leave raises no epoch.
-    if let Some(g) = draft.group().filter(|g| g.epoch == epoch && !kept.is_empty()) {
-        let cause = format!("the next owner of {} is no longer prepared", g.labels(&kept));
+    if let Some(group) = draft.group().filter(|g| g.epoch == epoch && !kept.is_empty()) {
+        let cause = format!("the next owner of {} is no longer prepared", group.labels(&kept));
         draft.bump_epoch(HistoryKind::Balancing, cause, None);
     }
     // Members may have finished preparing while the job ran.

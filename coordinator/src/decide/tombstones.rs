@@ -10,27 +10,27 @@ use crate::{
 
 /// Whether the sender of a join uses `predecessor_dead`, or may have done so unnoticed: an unknown
 /// process that has a revision may have joined before its group was deleted.
-pub fn may_have_claimed(g: &Group, h: &Heartbeat) -> bool {
+pub fn may_have_claimed(group: &Group, heartbeat: &Heartbeat) -> bool {
     let is_known = || {
-        g.members.get(&h.member).is_some_and(|m| m.incarnation == h.incarnation)
-            || g.departed.contains(&(h.member.clone(), h.incarnation))
+        group.members.get(&heartbeat.member).is_some_and(|m| m.incarnation == heartbeat.incarnation)
+            || group.departed.contains(&(heartbeat.member.clone(), heartbeat.incarnation))
     };
-    h.predecessor_dead || h.assignment_revision.0 > 0 && !is_known()
+    heartbeat.predecessor_dead || heartbeat.assignment_revision.0 > 0 && !is_known()
 }
 
 /// Adds the sender of an accepted join to the claimants.
-pub fn record_claim(draft: &mut Draft, h: &Heartbeat) {
+pub fn record_claim(draft: &mut Draft, heartbeat: &Heartbeat) {
     if draft.group().is_some_and(|g| g.claimants.is_some()) {
-        let fingerprints = vec![fingerprint(&h.member, h.incarnation)];
+        let fingerprints = vec![fingerprint(&heartbeat.member, heartbeat.incarnation)];
         draft.add_record(Record::Claimants { fingerprints });
     }
 }
 
 /// Begins the list of claimants. Every process that has joined before may be one.
 pub fn begin_claimants(draft: &mut Draft) {
-    let Some(g) = draft.group().filter(|g| g.claimants.is_none()) else { return };
-    let former = g.fenced.iter().chain(&g.departed).map(|(id, i)| fingerprint(id, *i));
-    let members = g.members.iter().filter(|(_, m)| !m.is_kafka());
+    let Some(group) = draft.group().filter(|g| g.claimants.is_none()) else { return };
+    let former = group.fenced.iter().chain(&group.departed).map(|(id, i)| fingerprint(id, *i));
+    let members = group.members.iter().filter(|(_, m)| !m.is_kafka());
     let fingerprints =
         former.chain(members.map(|(id, m)| fingerprint(id, m.incarnation))).collect();
     draft.add_record(Record::Claimants { fingerprints });

@@ -22,23 +22,23 @@ pub fn topic_metadata(
 }
 
 /// The metadata that the group should have recorded: that of its subscribed topics and its keys.
-pub fn current_topics(g: &Group, image: &Metadata) -> BTreeMap<TopicName, TopicMetadata> {
-    let mut topics = topic_metadata(image, &g.subscribed_topics());
-    topics.extend(g.topics.get(keys_topic()).map(|keys| (keys_topic().clone(), *keys)));
+pub fn current_topics(group: &Group, image: &Metadata) -> BTreeMap<TopicName, TopicMetadata> {
+    let mut topics = topic_metadata(image, &group.subscribed_topics());
+    topics.extend(group.topics.get(keys_topic()).map(|keys| (keys_topic().clone(), *keys)));
     topics
 }
 
 /// The subscribed topics that do not exist, according to the metadata that the group has recorded.
 /// Each heartbeat calls this, so it walks both lists once.
 pub fn missing_topics<'a>(
-    g: &'a Group,
+    group: &'a Group,
     subscribed: &'a BTreeSet<TopicName>,
 ) -> impl Iterator<Item = &'a TopicName> {
     let from = subscribed.first();
-    let existing = match g.kind() {
+    let existing = match group.kind() {
         // `g.topics` has its subtopologies.
         GroupKind::Streams(s) => &s.topics,
-        GroupKind::Consumer | GroupKind::Classic(_) => &g.topics,
+        GroupKind::Consumer | GroupKind::Classic(_) => &group.topics,
     };
     let mut known = from.into_iter().flat_map(|t| existing.range(t..)).map(|(t, _)| t).peekable();
     subscribed.iter().filter(move |t| {
@@ -61,18 +61,18 @@ pub fn missing_topics_note<'a>(
 }
 
 /// Whether the members of a classic group are consumers, which embed their subscriptions.
-pub fn has_consumers(c: &ClassicGroup) -> bool {
-    c.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
+pub fn has_consumers(classic: &ClassicGroup) -> bool {
+    classic.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
 }
 
 /// The topics that the members of a classic group subscribe to, with any of their strategies. None:
 /// unknown, because they are no consumers or a subscription cannot be decoded.
-pub fn classic_subscriptions(c: &ClassicGroup) -> Option<BTreeSet<TopicName>> {
-    if !c.members.is_empty() && !has_consumers(c) {
+pub fn classic_subscriptions(classic: &ClassicGroup) -> Option<BTreeSet<TopicName>> {
+    if !classic.members.is_empty() && !has_consumers(classic) {
         return None;
     }
     let (mut topics, mut before) = (BTreeSet::new(), None);
-    for (_, metadata) in c.members.values().flat_map(|m| &m.protocols) {
+    for (_, metadata) in classic.members.values().flat_map(|m| &m.protocols) {
         // Most members have the same subscription.
         if before != Some(metadata) {
             topics.extend(ConsumerProtocolSubscription::decode(&metadata.0).ok()?.topics);

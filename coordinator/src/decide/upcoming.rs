@@ -22,16 +22,16 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct OutdatedTopics(BTreeSet<TopicName>);
 
 impl OutdatedTopics {
-    pub fn of(g: &Group) -> Self {
-        let is_outdated = |t: &&TopicName| !g.is_as_targeted(&Partition::new((*t).clone(), 0));
-        Self(g.target_topics.keys().filter(is_outdated).cloned().collect())
+    pub fn of(group: &Group) -> Self {
+        let is_outdated = |t: &&TopicName| !group.is_as_targeted(&Partition::new((*t).clone(), 0));
+        Self(group.target_topics.keys().filter(is_outdated).cloned().collect())
     }
 }
 
 /// A member loses its preparations if it leaves or joins again while a job computes `target`. The
 /// partitions then stay with their working owners, if those have room. Returns the ones that stay.
 pub fn keep_unprepared(
-    g: &Group,
+    group: &Group,
     planned: &Planned,
     current_id: impl Fn(&MemberId) -> Option<MemberId>,
     target: &mut Targets,
@@ -40,13 +40,15 @@ pub fn keep_unprepared(
     let mut kept: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
     for (next, partitions) in &planned.ready {
         let next = current_id(next);
-        let m = next.as_ref().and_then(|id| g.members.get(id));
-        let is_ready = |p| m.and_then(|m| g.preparation(m, p)).is_some_and(Preparation::has_ended);
+        let member = next.as_ref().and_then(|id| group.members.get(id));
+        let is_ready =
+            |p| member.and_then(|m| group.preparation(m, p)).is_some_and(Preparation::has_ended);
         for p in partitions.iter().filter(|p| !is_ready(p)) {
-            let Some(owner) = g.working_member(p) else { continue };
+            let Some(owner) = group.working_member(p) else { continue };
             let list = kept.entry(owner.clone()).or_default();
             let count = list.len() + target.get(owner).map_or(0, PartitionSet::len);
-            if g.members[owner].profile.max_partitions.is_some_and(|max| count >= max as usize) {
+            if group.members[owner].profile.max_partitions.is_some_and(|max| count >= max as usize)
+            {
                 continue;
             }
             list.push(p.clone());
@@ -64,20 +66,20 @@ pub fn keep_unprepared(
 
 /// Tells the members what to prepare under the target that was just recorded.
 pub fn record_planned(draft: &mut Draft, planned: &Planned, outdated: &OutdatedTopics) {
-    let Some(g) = draft.group() else { return };
-    let preparing = g.members.iter().filter(|(_, m)| m.profile.prepares);
+    let Some(group) = draft.group() else { return };
+    let preparing = group.members.iter().filter(|(_, m)| m.profile.prepares);
     let changes: Vec<_> =
-        preparing.filter_map(|(id, m)| difference(g, id, m, planned, outdated)).collect();
-    let timeout_ms = g.config.prepare_timeout.0;
+        preparing.filter_map(|(id, m)| difference(group, id, m, planned, outdated)).collect();
+    let timeout_ms = group.config.prepare_timeout.0;
     for mut change in changes {
         change.revision = AssignmentRevision(draft.next_token(0));
         let (member, asked_at) = (change.member.clone(), change.revision);
-        let Some(g) = draft.group() else { return };
-        let waits = |p: &&Partition| !g.targets(&member, p);
+        let Some(group) = draft.group() else { return };
+        let waits = |p: &&Partition| !group.targets(&member, p);
         let waiting: Vec<Partition> = change.moves.iter().filter(waits).cloned().collect();
-        let moved = |p: &Partition| Moved::new(g, p, g.working_member(p), Some(&member));
+        let moved = |p: &Partition| Moved::new(group, p, group.working_member(p), Some(&member));
         let (names, moved) =
-            (g.labels(&waiting), waiting.iter().take(MOVED_MAX).map(moved).collect());
+            (group.labels(&waiting), waiting.iter().take(MOVED_MAX).map(moved).collect());
         if !change.moves.is_empty() {
             let timer = Timer::ExpirePreparation { member: member.clone(), asked_at };
             draft.effects.push(Effect::Arm(timer, timeout_ms));
@@ -93,9 +95,9 @@ pub fn record_planned(draft: &mut Draft, planned: &Planned, outdated: &OutdatedT
 
 /// How the member's preparations have to change. The caller sets the revision.
 fn difference(
-    g: &Group,
+    group: &Group,
     id: &MemberId,
-    m: &Member,
+    member: &Member,
     planned: &Planned,
     outdated: &OutdatedTopics,
 ) -> Option<UpcomingChanged> {
@@ -103,14 +105,16 @@ fn difference(
     let moves = planned.moves.get(id).unwrap_or(&none);
     let standbys = planned.standbys.get(id).unwrap_or(&none);
     // A job may have planned for partitions that are gone, or for a process that has changed since.
-    let is_wanted = |p: &Partition| m.stays() && g.is_assignable(p) && g.subscribes(m, &p.topic);
+    let is_wanted = |p: &Partition| {
+        member.stays() && group.is_assignable(p) && group.subscribes(member, &p.topic)
+    };
     let is_move = |p: &Partition| moves.contains(p) && is_wanted(p);
     let is_standby = |p: &Partition| standbys.contains(p) && is_wanted(p);
     // The member keeps what it has prepared until it gets the partition.
-    let is_arriving = |p: &Partition| g.targets(id, p) && !m.assigned.contains_key(p);
+    let is_arriving = |p: &Partition| group.targets(id, p) && !member.assigned.contains_key(p);
     let mut dropped = BTreeSet::new();
     let (mut to_moves, mut to_standbys) = (BTreeSet::new(), BTreeSet::new());
-    for (p, x, was_standby) in m.upcoming.iter() {
+    for (p, x, was_standby) in member.upcoming.iter() {
         let is_valid = x.state != Readiness::Void && !outdated.0.contains(&p.topic);
         let is_retried = was_standby && x.state == Readiness::Failed && is_move(p);
         if !is_valid || is_retried || !(is_move(p) || is_standby(p) || is_arriving(p)) {
@@ -122,7 +126,7 @@ fn difference(
         }
     }
     let is_new =
-        |p: &&Partition| is_wanted(p) && (m.upcoming.get(p).is_none() || dropped.contains(p));
+        |p: &&Partition| is_wanted(p) && (member.upcoming.get(p).is_none() || dropped.contains(p));
     to_moves.extend(moves.iter().filter(is_new));
     to_standbys.extend(standbys.iter().filter(is_new));
     let list = |partitions: BTreeSet<&Partition>| partitions.into_iter().cloned().collect();
@@ -141,28 +145,29 @@ fn difference(
 ///
 /// If a new target is due or the group is paused, that target or the end of the pause does it.
 pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
-    let Some(g) = draft.group().filter(|g| g.epoch == g.target_epoch && g.pause.is_none()) else {
+    let Some(group) = draft.group().filter(|g| g.epoch == g.target_epoch && g.pause.is_none())
+    else {
         return;
     };
     let members: Vec<_> = match member {
-        Some(id) => g.members.get(id).map(|m| (id, m)).into_iter().collect(),
-        None => g.members.iter().collect(),
+        Some(id) => group.members.get(id).map(|m| (id, m)).into_iter().collect(),
+        None => group.members.iter().collect(),
     };
     let checkup = draft.checkup();
     // While starts fail, a new target chooses the one working partition that may move.
-    let is_limited = checkup.probes(g).is_some();
+    let is_limited = checkup.probes(group).is_some();
     let mut needs_review = false;
     let mut toggled: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
     let (mut moving, mut is_final) = (Vec::new(), true);
     for (id, m) in members {
-        let ended = m.upcoming.moves.iter().filter(|(p, x)| x.has_ended() && !g.targets(id, p));
-        for (p, x) in ended.filter(|(p, _)| !is_postponed(g, &checkup, m, p)) {
-            if is_limited && can_wait(g, &checkup, p) {
+        let ended = m.upcoming.moves.iter().filter(|(p, x)| x.has_ended() && !group.targets(id, p));
+        for (p, x) in ended.filter(|(p, _)| !is_postponed(group, &checkup, m, p)) {
+            if is_limited && can_wait(group, &checkup, p) {
                 needs_review = true;
                 continue;
             }
-            let owner = g.owners.get(p).filter(|o| o.state == OwnerState::Assigned);
-            let holder = owner.map(|o| &o.member).filter(|h| g.targets(h, p));
+            let owner = group.owners.get(p).filter(|o| o.state == OwnerState::Assigned);
+            let holder = owner.map(|o| &o.member).filter(|h| group.targets(h, p));
             let may_be_last_choice = x.state == Readiness::Failed;
             is_final &= holder.is_some() && !may_be_last_choice;
             for member in holder.into_iter().chain([id]) {
@@ -171,8 +176,9 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
             moving.push(p.clone());
         }
     }
-    let inputs = g.target_inputs.clone();
-    let cause = format!("the preparation of {} has finished: the move follows", g.labels(&moving));
+    let inputs = group.target_inputs.clone();
+    let cause =
+        format!("the preparation of {} has finished: the move follows", group.labels(&moving));
     draft.effects.extend(needs_review.then_some(Effect::Arm(Timer::ReviewHealth, 0)));
     if moving.is_empty() {
         return;
@@ -218,15 +224,15 @@ pub fn record_failed(draft: &mut Draft, id: &MemberId, failed: Vec<Partition>, r
         PreparationsEnded { member: id.clone(), prepared: Vec::new(), failed: failed.clone() };
     draft.add_record(Record::Prepared(Box::new(ended)));
     let (Some(g), checkup) = (draft.share(), draft.checkup()) else { return };
-    let Some(m) = g.members.get(id) else { return };
+    let Some(member) = g.members.get(id) else { return };
     let (moves, standbys): (Vec<_>, Vec<_>) =
-        failed.into_iter().partition(|p| m.upcoming.moves.contains_key(p));
+        failed.into_iter().partition(|p| member.upcoming.moves.contains_key(p));
     let (mut postponed, cold): (Vec<_>, Vec<_>) =
-        moves.into_iter().partition(|p| is_postponed(&g, &checkup, m, p));
+        moves.into_iter().partition(|p| is_postponed(&g, &checkup, member, p));
     // The reason is often the text of an exception.
     let reason = reason.replace(char::is_control, " ");
     // Retries would displace the rest of the history.
-    let has_nothing = !cold.is_empty() && m.assigned.is_empty() && g.config.cold_moves == 0;
+    let has_nothing = !cold.is_empty() && member.assigned.is_empty() && g.config.cold_moves == 0;
     if (has_nothing || !postponed.is_empty()) && schedule_retry(draft, id, &reason) > 1 {
         postponed.clear();
     }

@@ -23,8 +23,8 @@ use std::{
 /// How often the leader checks whether withheld partitions fit. The check writes no record.
 pub const ROOM_CHECK_MS: Millis = 2_000;
 
-fn has_room(draft: &Draft, g: &Group) -> bool {
-    draft.context.room.fits_partitions(g, footprint::subscribed_partitions(g))
+fn has_room(draft: &Draft, group: &Group) -> bool {
+    draft.context.room.fits_partitions(group, footprint::subscribed_partitions(group))
 }
 
 /// The drafted group as its assignor must see it.
@@ -50,18 +50,18 @@ fn count_by_topic<'a>(partitions: impl Iterator<Item = &'a Partition>) -> BTreeM
 }
 
 /// What the group's target leaves out. None if it is complete, or if a new target is due.
-pub fn find_withheld(g: &Group) -> Option<Withheld> {
-    if g.is_classic() || g.members.is_empty() || g.epoch != g.target_epoch {
+pub fn find_withheld(group: &Group) -> Option<Withheld> {
+    if group.is_classic() || group.members.is_empty() || group.epoch != group.target_epoch {
         return None;
     }
-    let subscribed = footprint::subscribed_partitions(g);
-    let targeted: usize = g.target.values().map(|set| set.len()).sum();
-    let covered = targeted as u64 + g.target_inputs.unplaced;
-    if covered >= subscribed || is_converting(g) {
+    let subscribed = footprint::subscribed_partitions(group);
+    let targeted: usize = group.target.values().map(|set| set.len()).sum();
+    let covered = targeted as u64 + group.target_inputs.unplaced;
+    if covered >= subscribed || is_converting(group) {
         return None;
     }
-    let topics = topics_to_assign(g);
-    let wanted: u64 = topics.iter().map(|name| g.topics[*name].partitions as u64).sum();
+    let topics = topics_to_assign(group);
+    let wanted: u64 = topics.iter().map(|name| group.topics[*name].partitions as u64).sum();
     (wanted > covered).then(|| Withheld {
         partitions: wanted - covered,
         are_keys: topics.iter().all(|name| name.is_keys()),
@@ -71,27 +71,27 @@ pub fn find_withheld(g: &Group) -> Option<Withheld> {
 
 /// Whether the target may still be the classic group's assignment, which can be incomplete. The
 /// conversion checks it once the regular expressions are resolved.
-fn is_converting(g: &Group) -> bool {
-    g.regex_subscribers.keys().any(|regex| !g.regexes.contains_key(regex))
-        && g.members.values().any(|m| m.is_classic())
+fn is_converting(group: &Group) -> bool {
+    group.regex_subscribers.keys().any(|regex| !group.regexes.contains_key(regex))
+        && group.members.values().any(|m| m.is_classic())
 }
 
 /// The topics that a complete target covers: those with a subscriber that stays.
-fn topics_to_assign(g: &Group) -> BTreeSet<&TopicName> {
-    if g.is_streams() {
-        return g.topics.keys().collect();
+fn topics_to_assign(group: &Group) -> BTreeSet<&TopicName> {
+    if group.is_streams() {
+        return group.topics.keys().collect();
     }
     let mut subscribed = BTreeSet::new();
     let mut previous = None;
-    for m in g.members.values().filter(|m| m.stays()) {
+    for m in group.members.values().filter(|m| m.stays()) {
         // Consecutive members usually share their subscription.
         let subscription = Some((&m.subscribed, &m.regex));
         if previous != subscription {
-            subscribed.extend(g.subscription_of(m));
+            subscribed.extend(group.subscription_of(m));
             previous = subscription;
         }
     }
-    g.topics.keys().filter(|name| subscribed.contains(*name)).collect()
+    group.topics.keys().filter(|name| subscribed.contains(*name)).collect()
 }
 
 /// Explains in the history why the target that was just recorded lacks partitions.
@@ -104,10 +104,11 @@ pub fn explain_withheld(draft: &mut Draft) {
 /// Raises the group epoch if the withheld partitions fit now, and otherwise checks again later.
 /// Returns whether a new target is due. After a pause, the batch that ends it restarts the timer.
 pub fn rebalance_if_room(draft: &mut Draft) -> bool {
-    let Some(g) = draft.group().filter(|g| g.pause.is_none() && find_withheld(g).is_some()) else {
+    let Some(group) = draft.group().filter(|g| g.pause.is_none() && find_withheld(g).is_some())
+    else {
         return false;
     };
-    if !has_room(draft, g) {
+    if !has_room(draft, group) {
         draft.effects.push(Effect::Arm(Timer::CheckRoom, ROOM_CHECK_MS));
         return false;
     }

@@ -17,22 +17,22 @@ pub struct Moves {
 }
 
 impl Moves {
-    /// Adds the moves of a record. `g` is the group before it.
-    pub fn add(&mut self, g: &Group, record: &Record) {
+    /// Adds the moves of a record. `group` is the group before it.
+    pub fn add(&mut self, group: &Group, record: &Record) {
         let mut add = |p: &Partition, from: Option<&MemberId>, to: Option<&MemberId>| {
             self.count += 1;
             if self.count <= LISTED_MAX {
-                self.listed.push(Moved::new(g, p, from, to));
+                self.listed.push(Moved::new(group, p, from, to));
             }
         };
-        let owner = |p: &Partition| g.owners.get(p).map(|o| &o.member);
+        let owner = |p: &Partition| group.owners.get(p).map(|o| &o.member);
         let mut free = |p: &Partition| add(p, owner(p), None);
         match record {
             Record::Joined(j) => j.freed.iter().for_each(free),
             Record::Removed { freed, .. } => freed.iter().for_each(free),
             Record::HoldReleased { partition, .. } => free(partition),
             Record::StaticMemberLeft { member } => {
-                g.members.get(member).iter().flat_map(|m| m.pending.keys()).for_each(free)
+                group.members.get(member).iter().flat_map(|m| m.pending.keys()).for_each(free)
             }
             Record::Reconciled(r) => {
                 let granted: BTreeSet<&Partition> = r.granted.iter().map(|(p, _)| p).collect();

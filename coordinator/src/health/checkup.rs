@@ -50,26 +50,26 @@ pub struct Findings {
 
 impl Checkup {
     /// Whether the current owner is loading the partition, or is failing at it.
-    pub fn is_stalled(&self, g: &Group, p: &Partition) -> bool {
-        let owner = || g.owners.get(p).map(|o| &o.member);
+    pub fn is_stalled(&self, group: &Group, partition: &Partition) -> bool {
+        let owner = || group.owners.get(partition).map(|o| &o.member);
         self.health
-            .stall(g, p)
+            .stall(group, partition)
             .is_some_and(|x| x.evidence == Evidence::Reported && owner() == Some(&x.member))
     }
 
-    pub fn findings(&self, g: &Group) -> Findings {
-        let stated = g.members.values().filter_map(|m| m.statements());
+    pub fn findings(&self, group: &Group) -> Findings {
+        let stated = group.members.values().filter_map(|m| m.statements());
         let give_ups = stated.flat_map(|s| s.given_up.values());
         let expiring = give_ups.filter(|x| x.until_ms > self.time_ms).count()
             + usize::from(self.health.crashes.are_recent(self.now));
-        let (doubts, failing) = (self.doubts(g), self.health.failures(g).count());
-        Findings { doubts, idle: self.idle(g), failing, expiring, probes: self.probes(g) }
+        let (doubts, failing) = (self.doubts(group), self.health.failures(group).count());
+        Findings { doubts, idle: self.idle(group), failing, expiring, probes: self.probes(group) }
     }
 
-    fn idle(&self, g: &Group) -> BTreeSet<MemberId> {
+    fn idle(&self, group: &Group) -> BTreeSet<MemberId> {
         let (working, idle): (Vec<_>, Vec<_>) =
-            g.members.iter().partition(|(_, m)| self.health.works(g, m));
-        let failures = self.failures_by_member(g);
+            group.members.iter().partition(|(_, m)| self.health.works(group, m));
+        let failures = self.failures_by_member(group);
         let has_failed = |(id, m): &(&MemberId, &Shared<Member>)| {
             let has = |state| m.upcoming.iter().any(|(_, x, _)| x.state == state);
             let is_postponed = has(Readiness::Failed) || self.health.postponed.contains_key(id);
@@ -85,23 +85,23 @@ impl Checkup {
     /// For example, a credentials service is down, so running handlers work but new handlers fail.
     /// After the first failed start, one working key may move as a *probe*. The other keys stay
     /// where they are until a start succeeds.
-    pub fn probes(&self, g: &Group) -> Option<usize> {
+    pub fn probes(&self, group: &Group) -> Option<usize> {
         // A new leader does not know yet whether handlers start.
         if self.now < self.health.complete_at {
             return Some(0);
         }
         let starts = &self.health.starts;
-        (starts.are_failing() && self.health.failures(g).next().is_some())
-            .then(|| usize::from(!starts.has_probe(g)))
+        (starts.are_failing() && self.health.failures(group).next().is_some())
+            .then(|| usize::from(!starts.has_probe(group)))
     }
 
     /// Whether the target defers moves until a probe has started, or until a new leader has heard
     /// from all members. For example, a drain waits while the probe is loading. Once the probe has
     /// failed, this returns false.
-    pub fn awaits_start(&self, g: &Group) -> bool {
+    pub fn awaits_start(&self, group: &Group) -> bool {
         let Health { target_findings, starts, .. } = &self.health;
-        let probe = starts.probe.as_ref().and_then(|(p, _)| self.health.stall(g, p));
-        !g.target_inputs.passed_over.is_empty()
+        let probe = starts.probe.as_ref().and_then(|(p, _)| self.health.stall(group, p));
+        !group.target_inputs.passed_over.is_empty()
             && target_findings.as_ref().is_none_or(|(findings, _)| findings.probes == Some(0))
             && probe.is_none_or(|stall| stall.error.is_none())
     }
@@ -114,14 +114,15 @@ impl Checkup {
     ///
     /// At least two members must also be failing at several partitions. Otherwise a single bad
     /// partition or a single broken member could explain the failures.
-    pub fn is_outage(&self, g: &Group, topic: &TopicName) -> bool {
-        let members = || g.members.iter().filter(|(_, m)| m.stays() && g.subscribes(m, topic));
-        let enough = (g.owners.len() / members().count().max(1) / 2).max(2);
-        let (failures, mut with_several) = (self.failures_by_member(g), 0);
+    pub fn is_outage(&self, group: &Group, topic: &TopicName) -> bool {
+        let members =
+            || group.members.iter().filter(|(_, m)| m.stays() && group.subscribes(m, topic));
+        let enough = (group.owners.len() / members().count().max(1) / 2).max(2);
+        let (failures, mut with_several) = (self.failures_by_member(group), 0);
         for (id, m) in members() {
             // If the member has working partitions, only failures that began recently count.
             // Otherwise bad keys that accumulate over hours would look like an outage.
-            let works = self.health.works(g, m);
+            let works = self.health.works(group, m);
             let counts =
                 |x: &&&Stall| self.now < TOGETHER_MS + if works { x.since } else { x.seen_at };
             let failing = failures.get(id).into_iter().flatten().filter(counts).count();
@@ -134,9 +135,12 @@ impl Checkup {
     }
 
     /// Groups the failures by the member on which each partition failed last.
-    fn failures_by_member<'a>(&'a self, g: &'a Group) -> BTreeMap<&'a MemberId, Vec<&'a Stall>> {
+    fn failures_by_member<'a>(
+        &'a self,
+        group: &'a Group,
+    ) -> BTreeMap<&'a MemberId, Vec<&'a Stall>> {
         let mut failures: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (_, stall) in self.health.failures(g) {
+        for (_, stall) in self.health.failures(group) {
             failures.entry(&stall.member).or_default().push(stall);
         }
         failures
@@ -151,14 +155,14 @@ impl Checkup {
     /// - After two recent crashes, a new member is on `Probation` until its heartbeats span 5 s.
     ///
     /// A partition that has failed on two members counts against neither.
-    fn doubts(&self, g: &Group) -> BTreeMap<MemberId, Doubt> {
+    fn doubts(&self, group: &Group) -> BTreeMap<MemberId, Doubt> {
         let health = &self.health;
-        let works = |m: &Member| health.works(g, m);
+        let works = |m: &Member| health.works(group, m);
         let mut doubts = BTreeMap::new();
-        for (p, stall) in health.failures(g) {
+        for (p, stall) in health.failures(group) {
             let id = &stall.member;
             let counts = !stall.is_widespread && stall.evidence == Evidence::Reported;
-            if counts && g.targets(id, p) && g.members.get(id).is_some_and(|m| !works(m)) {
+            if counts && group.targets(id, p) && group.members.get(id).is_some_and(|m| !works(m)) {
                 doubts.insert(id.clone(), Doubt::Broken);
             }
         }
@@ -167,7 +171,7 @@ impl Checkup {
         // up `acme`, which then recovers. B is a witness for A, provided that B has a working
         // partition.
         let stated =
-            || g.members.iter().filter_map(|(id, m)| Some((id, m.statements()?, works(m))));
+            || group.members.iter().filter_map(|(id, m)| Some((id, m.statements()?, works(m))));
         let mut witnesses: BTreeMap<&Partition, usize> = BTreeMap::new();
         for (_, stated, _) in stated().filter(|(.., works)| *works) {
             stated.given_up.keys().for_each(|p| *witnesses.entry(p).or_default() += 1);
@@ -175,8 +179,8 @@ impl Checkup {
         for (id, stated, works) in stated() {
             let counted = stated.given_up.iter().filter(|(p, _)| {
                 let fails_elsewhere = witnesses.get(p).is_some_and(|n| *n > usize::from(works))
-                    || health.stall(g, p).is_some_and(|stall| stall.is_widespread);
-                g.is_assignable(p) && !g.targets(id, p) && !fails_elsewhere
+                    || health.stall(group, p).is_some_and(|stall| stall.is_widespread);
+                group.is_assignable(p) && !group.targets(id, p) && !fails_elsewhere
             });
             let mut ends: Vec<u64> = counted.map(|(_, x)| x.until_ms).collect();
             let doubt_ms = (DOUBT_MS * ends.len() as u64).min(GIVEN_UP_MS);
@@ -187,7 +191,7 @@ impl Checkup {
             }
         }
         if health.crashes.are_recent(self.now) {
-            let newcomers = health.newcomers.keys().filter(|id| g.members.contains_key(id));
+            let newcomers = health.newcomers.keys().filter(|id| group.members.contains_key(id));
             doubts.extend(newcomers.map(|id| (id.clone(), Doubt::Probation)));
         }
         doubts

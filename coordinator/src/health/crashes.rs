@@ -80,10 +80,10 @@ impl Crashes {
         });
     }
 
-    pub fn cohort(&self, p: &Partition, now: Millis) -> Option<Cohort> {
-        let key =
-            &self.keys[self.keys.binary_search_by_key(&p.partition, |key| key.number).ok()?];
-        (p.topic.is_keys() && key.count >= SEPARATED_FROM && now < key.forget_at)
+    pub fn cohort(&self, partition: &Partition, now: Millis) -> Option<Cohort> {
+        let key = &self.keys
+            [self.keys.binary_search_by_key(&partition.partition, |key| key.number).ok()?];
+        (partition.topic.is_keys() && key.count >= SEPARATED_FROM && now < key.forget_at)
             .then_some(Cohort(key.count, key.last))
     }
 
@@ -126,12 +126,12 @@ impl Crashes {
         Some((blamed.iter().map(|key| key.number).collect(), suspension))
     }
 
-    pub fn suspects(&self, g: &Group, now: Millis) -> Option<Suspects> {
+    pub fn suspects(&self, group: &Group, now: Millis) -> Option<Suspects> {
         let known = || self.keys.iter().filter(|key| now < key.forget_at);
         let strikes = known().map(|key| key.count).max().filter(|most| *most >= SUSPECT_FROM)?;
         let (mut keys, mut within_ms) = (NamedKeys::default(), STRIKES_MS);
         for key in known().filter(|key| key.count == strikes) {
-            keys.push(g.key_of(&key_partition(key.number))?);
+            keys.push(group.key_of(&key_partition(key.number))?);
             within_ms = within_ms.max(now.saturating_sub(key.first_at));
         }
         let other_strikes =

@@ -63,9 +63,10 @@ impl Starts {
     }
 
     /// A probe does not count if its move was called off, or if it was suspended or removed.
-    pub fn has_probe(&self, g: &Group) -> bool {
+    pub fn has_probe(&self, group: &Group) -> bool {
         self.probe.as_ref().is_some_and(|(p, token)| {
-            g.is_assignable(p) && (g.working_member(p).is_none() || g.owners[p].token != *token)
+            group.is_assignable(p)
+                && (group.working_member(p).is_none() || group.owners[p].token != *token)
         })
     }
 }

@@ -68,7 +68,7 @@ impl Consumers {
     /// Returns the records per second of each partition since the last reading.
     pub fn read(
         &mut self,
-        g: &Group,
+        group: &Group,
         now: Option<&Arc<OffsetReading>>,
     ) -> BTreeMap<Partition, f32> {
         let mut rates = BTreeMap::new();
@@ -89,7 +89,7 @@ impl Consumers {
             let Some((from, to)) = old.committed.zip(x.committed).filter(|(a, b)| a <= b) else {
                 continue;
             };
-            let Some(owner) = g.owners.get(p) else { continue };
+            let Some(owner) = group.owners.get(p) else { continue };
             let sum = progress.entry(&owner.member).or_default();
             sum.arrived_in_all += arrived;
             // A partition without a commit for long may be stuck or paused, so its lag says nothing
@@ -105,8 +105,8 @@ impl Consumers {
             sum.committed += to.saturating_sub(from) as f32 / seconds;
             sum.lag += x.end.saturating_sub(to).max(0) as f32;
         }
-        self.members.retain(|m, _| g.members.contains_key(m));
-        for m in g.members.keys() {
+        self.members.retain(|m, _| group.members.contains_key(m));
+        for m in group.members.keys() {
             let progress = progress.get(m).copied().unwrap_or_default();
             self.members.entry(m.clone()).or_default().add(progress);
         }

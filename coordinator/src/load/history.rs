@@ -46,27 +46,27 @@ impl Slot {
 impl History {
     /// The history with one more slot. It has none as long as nothing is known of any partition.
     /// The caller sets `peak` and `largest`.
-    pub fn close_slot(&self, g: &Group, open: &OpenSlot, wall_ms: u64) -> History {
+    pub fn close_slot(&self, group: &Group, open: &OpenSlot, wall_ms: u64) -> History {
         let mut next = self.clone();
         next.closed += 1;
-        next.note_reporters(g, open);
-        let recorded = g.target_inputs.load.as_deref();
-        let unit = next.unit_of_most(g).or(self.unit).or(recorded.map(|r| r.unit));
+        next.note_reporters(group, open);
+        let recorded = group.target_inputs.load.as_deref();
+        let unit = next.unit_of_most(group).or(self.unit).or(recorded.map(|r| r.unit));
         let Some(unit) = unit else { return next };
         if next.unit.replace(unit) != Some(unit) {
             next.slots.clear();
         }
         let reported = match unit {
-            LoadUnit::Records => next.consumers.read(g, open.offsets.as_ref()),
+            LoadUnit::Records => next.consumers.read(group, open.offsets.as_ref()),
             LoadUnit::Cpu | LoadUnit::Own => reported(open, unit),
         };
         let (last, recorded) = (next.slots.first(), recorded.filter(|r| r.unit == unit));
         let known = |p: Partition| {
-            let id = LoadId::of(g, &p);
+            let id = LoadId::of(group, &p);
             let earlier = || last.map_or(recorded.map(|r| r.get(id)), |slot| slot.get(id));
             (id, reported.get(&p).copied().or_else(earlier))
         };
-        let mut loads: Vec<_> = g.partitions_in(&g.topics).map(known).collect();
+        let mut loads: Vec<_> = group.partitions_in(&group.topics).map(known).collect();
         let known = || loads.iter().filter_map(|(_, load)| load.map(f64::from));
         if known().next().is_none() {
             return next;
@@ -89,22 +89,22 @@ impl History {
         next
     }
 
-    fn note_reporters(&mut self, g: &Group, open: &OpenSlot) {
+    fn note_reporters(&mut self, group: &Group, open: &OpenSlot) {
         self.reporters.values_mut().for_each(|(_, age)| *age += 1);
         let newest = open.reports.iter().filter_map(|(m, all)| Some((m, all.first()?.1.unit)));
         self.reporters.extend(newest.map(|(m, unit)| (m.clone(), (unit, 0))));
-        self.reporters.retain(|m, (_, age)| *age < RECENT_SLOTS && g.members.contains_key(m));
+        self.reporters.retain(|m, (_, age)| *age < RECENT_SLOTS && group.members.contains_key(m));
     }
 
     /// A member without partitions does not vote: its program has had nothing to count yet. A tie
     /// keeps the unit.
-    fn unit_of_most(&self, g: &Group) -> Option<LoadUnit> {
-        if g.has_kafka_members() {
+    fn unit_of_most(&self, group: &Group) -> Option<LoadUnit> {
+        if group.has_kafka_members() {
             return Some(LoadUnit::Records);
         }
         let mut votes: BTreeMap<LoadUnit, usize> = BTreeMap::new();
         for (m, (unit, _)) in &self.reporters {
-            if g.members.get(m).is_some_and(|m| !m.assigned.is_empty()) {
+            if group.members.get(m).is_some_and(|m| !m.assigned.is_empty()) {
                 *votes.entry(*unit).or_default() += 1;
             }
         }

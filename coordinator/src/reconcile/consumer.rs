@@ -26,16 +26,16 @@ pub fn reconcile_consumer(
     owned: ReportedPartitions,
     subscription_changed: bool,
 ) {
-    let Some(g) = draft.group() else { return };
-    let Some(m) = g.members.get(id) else { return };
-    let view = View { g, id, m, owned, draft };
-    let step = match m.state {
-        MemberState::Stable if m.epoch != g.target_epoch => view.next(m.epoch, false),
+    let Some(group) = draft.group() else { return };
+    let Some(member) = group.members.get(id) else { return };
+    let view = View { group, id, member, owned, draft };
+    let step = match member.state {
+        MemberState::Stable if member.epoch != group.target_epoch => view.next(member.epoch, false),
         MemberState::Stable if subscription_changed => view.unsubscribe(),
         MemberState::Stable => return,
         // KAFKA-16147: partitions stay pending even if a newer target gives them back.
         MemberState::UnrevokedPartitions
-            if view.owns(m.pending.iter().map(|(p, x)| (p, &x.grant))) =>
+            if view.owns(member.pending.iter().map(|(p, x)| (p, &x.grant))) =>
         {
             match (subscription_changed, draft.context.continues) {
                 (true, _) => view.unsubscribe(),
@@ -43,13 +43,14 @@ pub fn reconcile_consumer(
                 (false, false) => return,
             }
         }
-        MemberState::UnrevokedPartitions => view.next(m.epoch, true),
-        MemberState::UnreleasedPartitions => view.next(m.epoch, false),
+        MemberState::UnrevokedPartitions => view.next(member.epoch, true),
+        MemberState::UnreleasedPartitions => view.next(member.epoch, false),
     };
     let awaited = view.awaited_revision();
     let same = step.released.is_empty() && step.revoked.is_empty() && step.granted.is_empty();
     if !(same
-        && (step.epoch, step.previous_epoch, step.state) == (m.epoch, m.previous_epoch, m.state))
+        && (step.epoch, step.previous_epoch, step.state)
+            == (member.epoch, member.previous_epoch, member.state))
     {
         record_step(draft, id, step);
     }
@@ -59,9 +60,9 @@ pub fn reconcile_consumer(
 }
 
 struct View<'a, 'b> {
-    g: &'a Group,
+    group: &'a Group,
     id: &'a MemberId,
-    m: &'a Member,
+    member: &'a Member,
     owned: ReportedPartitions<'a>,
     draft: &'a Draft<'b>,
 }
@@ -77,32 +78,36 @@ impl View<'_, '_> {
         })
     }
     /// Whether the grant is for the topic that exists now.
-    fn current(&self, p: &Partition, x: &Grant) -> bool {
-        self.g.topics.get(&p.topic).is_some_and(|t| t.id == x.topic_id)
+    fn current(&self, partition: &Partition, grant: &Grant) -> bool {
+        self.group.topics.get(&partition.topic).is_some_and(|t| t.id == grant.topic_id)
     }
     /// Whether the Kafka cluster has the topic. Otherwise librdkafka ignores both the grant and its
     /// revocation.
-    fn can_start(&self, p: &Partition, x: &Grant) -> bool {
+    fn can_start(&self, partition: &Partition, grant: &Grant) -> bool {
         let context = self.draft.context;
         let is_own = context.limits.external_offsets
             && !self.draft.image_is_behind()
-            && !context.metadata.upstream_topics.contains(&p.topic);
+            && !context.metadata.upstream_topics.contains(&partition.topic);
         // The group forgets a topic that no member subscribes to.
-        let topic = self.g.topics.get(&p.topic).or(context.metadata.topics.get(&p.topic));
-        !is_own && (self.draft.image_is_behind() || topic.is_some_and(|t| t.id == x.topic_id))
+        let topic = self
+            .group
+            .topics
+            .get(&partition.topic)
+            .or(context.metadata.topics.get(&partition.topic));
+        !is_own && (self.draft.image_is_behind() || topic.is_some_and(|t| t.id == grant.topic_id))
     }
     /// Whether the partition stays assigned until the member reports it. Clients may never report a
     /// topic that they no longer subscribe to.
-    fn is_awaited(&self, p: &Partition, x: &Grant) -> bool {
-        x.is_unseen
-            && self.can_start(p, x)
-            && self.current(p, x)
-            && self.g.subscribes(self.m, &p.topic)
+    fn is_awaited(&self, partition: &Partition, grant: &Grant) -> bool {
+        grant.is_unseen
+            && self.can_start(partition, grant)
+            && self.current(partition, grant)
+            && self.group.subscribes(self.member, &partition.topic)
     }
     /// The newest grant whose missing report keeps the member from its target.
     fn awaited_revision(&self) -> Option<AssignmentRevision> {
-        self.m.unseen_grants().next()?;
-        let target = ReachableTarget::of(self.g, self.id, self.m);
+        self.member.unseen_grants().next()?;
+        let target = ReachableTarget::of(self.group, self.id, self.member);
         let awaited = self.surplus(&target).filter(|(p, x)| self.is_awaited(p, x));
         awaited.map(|(_, x)| x.granted_at).max()
     }
@@ -119,27 +124,28 @@ impl View<'_, '_> {
         target: &'x ReachableTarget,
     ) -> impl Iterator<Item = (&'x Partition, &'x Grant)> {
         let mut is_wanted = contains_in_order(target.iter());
-        self.m.assigned.iter().filter(move |(p, x)| !is_wanted(p) || !self.current(p, x))
+        self.member.assigned.iter().filter(move |(p, x)| !is_wanted(p) || !self.current(p, x))
     }
     fn step(&self, epoch: Epoch, state: MemberState) -> Reconciled {
         let revision = AssignmentRevision(self.draft.next_token(0));
         Reconciled {
             epoch,
-            previous_epoch: self.m.epoch,
+            previous_epoch: self.member.epoch,
             state,
             revision,
-            ..unchanged_step(self.id, self.m)
+            ..unchanged_step(self.id, self.member)
         }
     }
 
     /// The next assignment. `confirmed`: the member has given up its pending partitions.
     fn next(&self, epoch: Epoch, confirmed: bool) -> Reconciled {
-        let (g, m, target) = (self.g, self.m, ReachableTarget::of(self.g, self.id, self.m));
+        let (group, member, target) =
+            (self.group, self.member, ReachableTarget::of(self.group, self.id, self.member));
         let max = self.draft.context.step_max;
         let released: Vec<Partition> =
-            if confirmed { m.pending.keys().take(max).cloned().collect() } else { Vec::new() };
-        if confirmed && released.len() < m.pending.len() {
-            return Reconciled { released, ..unchanged_step(self.id, m) };
+            if confirmed { member.pending.keys().take(max).cloned().collect() } else { Vec::new() };
+        if confirmed && released.len() < member.pending.len() {
+            return Reconciled { released, ..unchanged_step(self.id, member) };
         }
         let revoke: BTreeMap<&Partition, &Grant> = self.unwanted(&target).collect();
         if !revoke.is_empty() && self.owns(revoke.iter().map(|(p, x)| (*p, *x))) {
@@ -156,14 +162,14 @@ impl View<'_, '_> {
             return self.wait(released.into_iter().chain(revoke.into_keys().cloned()).collect());
         }
         let is_released =
-            |p: &Partition| revoke.contains_key(p) || (confirmed && m.pending.contains_key(p));
+            |p: &Partition| revoke.contains_key(p) || (confirmed && member.pending.contains_key(p));
         let (mut granted, mut unreleased) = (Vec::new(), false);
-        let mut is_assigned = contains_in_order(m.assigned.keys());
+        let mut is_assigned = contains_in_order(member.assigned.keys());
         for p in target.iter() {
             let kept = is_assigned(p) && !is_released(p);
             // I1 one-owner: a partition with an entry in the owner map is not free, unless this
             // step releases it.
-            let free = !g.owners.contains_key(p) || is_released(p);
+            let free = !group.owners.contains_key(p) || is_released(p);
             if !kept && free && granted.len() == max {
                 unreleased = true; // the rest follows in the next entry
                 break;
@@ -180,9 +186,9 @@ impl View<'_, '_> {
             released.into_iter().chain(revoke.into_keys().cloned()).collect();
         let state =
             if unreleased { MemberState::UnreleasedPartitions } else { MemberState::Stable };
-        let step = Reconciled { released, granted, ..self.step(g.target_epoch, state) };
+        let step = Reconciled { released, granted, ..self.step(group.target_epoch, state) };
         if step.granted.is_empty() && step.released.is_empty() {
-            Reconciled { revision: m.assignment_revision, ..step }
+            Reconciled { revision: member.assignment_revision, ..step }
         } else {
             step
         }
@@ -190,49 +196,53 @@ impl View<'_, '_> {
 
     /// The member keeps its epoch until it has reported what it has to give up next.
     fn wait(&self, released: Vec<Partition>) -> Reconciled {
-        if released.is_empty() && self.m.state != MemberState::UnrevokedPartitions {
-            return unchanged_step(self.id, self.m);
+        if released.is_empty() && self.member.state != MemberState::UnrevokedPartitions {
+            return unchanged_step(self.id, self.member);
         }
-        Reconciled { released, ..self.step(self.m.epoch, MemberState::UnreleasedPartitions) }
+        Reconciled { released, ..self.step(self.member.epoch, MemberState::UnreleasedPartitions) }
     }
 
     /// The next part of a large revocation that the member does not know yet.
     fn revoke_rest(&self) -> Reconciled {
-        let (m, target) = (self.m, ReachableTarget::of(self.g, self.id, self.m));
+        let (member, target) = (self.member, ReachableTarget::of(self.group, self.id, self.member));
         let unwanted = self.unwanted(&target).map(|(p, _)| p.clone());
         let revoked: Vec<Partition> = unwanted.take(self.draft.context.step_max).collect();
         if revoked.is_empty() {
-            return unchanged_step(self.id, m);
+            return unchanged_step(self.id, member);
         }
-        let previous_epoch = m.previous_epoch;
-        Reconciled { revoked, previous_epoch, ..self.step(m.epoch, m.state) }
+        let previous_epoch = member.previous_epoch;
+        Reconciled { revoked, previous_epoch, ..self.step(member.epoch, member.state) }
     }
 
     /// The subscription changed while an older target is in force. Partitions of topics that the
     /// member no longer subscribes to are revoked at once (KAFKA-19431).
     fn unsubscribe(&self) -> Reconciled {
-        let (g, m) = (self.g, self.m);
-        let is_unwanted =
-            |(p, x): &(&Partition, &Grant)| !g.subscribes(m, &p.topic) || !self.current(p, x);
+        let (group, member) = (self.group, self.member);
+        let is_unwanted = |(p, x): &(&Partition, &Grant)| {
+            !group.subscribes(member, &p.topic) || !self.current(p, x)
+        };
         let unwanted_partitions: BTreeMap<&Partition, &Grant> =
-            m.assigned.iter().filter(is_unwanted).collect();
-        let pending = m.pending.iter().map(|(p, x)| (p, &x.grant));
+            member.assigned.iter().filter(is_unwanted).collect();
+        let pending = member.pending.iter().map(|(p, x)| (p, &x.grant));
         let revoked: Vec<Partition> = unwanted_partitions.keys().map(|p| (*p).clone()).collect();
         // As in Kafka, a member that subscribes to no existing topic receives an empty assignment,
         // even if it had none before.
-        let nothing = m.pending.is_empty() && g.subscription_of(m).is_empty();
+        let nothing = member.pending.is_empty() && group.subscription_of(member).is_empty();
         match (
             revoked.is_empty(),
             self.owns(unwanted_partitions.iter().map(|(p, x)| (*p, *x)).chain(pending)),
         ) {
-            (true, _) if nothing => {
-                Reconciled { revision: m.assignment_revision, ..self.step(m.epoch, m.state) }
-            }
-            (true, _) => unchanged_step(self.id, m),
+            (true, _) if nothing => Reconciled {
+                revision: member.assignment_revision,
+                ..self.step(member.epoch, member.state)
+            },
+            (true, _) => unchanged_step(self.id, member),
             (false, true) => {
-                Reconciled { revoked, ..self.step(m.epoch, MemberState::UnrevokedPartitions) }
+                Reconciled { revoked, ..self.step(member.epoch, MemberState::UnrevokedPartitions) }
             }
-            (false, false) => Reconciled { released: revoked, ..self.step(m.epoch, m.state) },
+            (false, false) => {
+                Reconciled { released: revoked, ..self.step(member.epoch, member.state) }
+            }
         }
     }
 }

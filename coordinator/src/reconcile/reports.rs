@@ -27,8 +27,8 @@ pub fn mark_seen(
     id: &MemberId,
     is_seen: impl Fn(&Member, &Partition, &Grant) -> bool,
 ) -> usize {
-    let Some(m) = draft.member(id) else { return 0 };
-    let seen = m.unseen_grants().filter(|(p, x)| is_seen(m, p, x));
+    let Some(member) = draft.member(id) else { return 0 };
+    let seen = member.unseen_grants().filter(|(p, x)| is_seen(member, p, x));
     let partitions: Vec<Partition> = seen.map(|(p, _)| p.clone()).collect();
     let count = partitions.len();
     if count > 0 {
@@ -59,11 +59,11 @@ pub fn expire_report(draft: &mut Draft, id: &MemberId, granted_at: AssignmentRev
 pub fn release_untaken(draft: &mut Draft, id: &MemberId) -> bool {
     let has_taken_none =
         |m: &&Member| !m.pending.is_empty() && m.pending.values().all(|x| x.grant.is_unseen);
-    let Some(m) = draft.member(id).filter(has_taken_none) else { return false };
+    let Some(member) = draft.member(id).filter(has_taken_none) else { return false };
     let step = Reconciled {
         state: MemberState::UnreleasedPartitions,
-        released: m.pending.keys().cloned().collect(),
-        ..unchanged_step(id, m)
+        released: member.pending.keys().cloned().collect(),
+        ..unchanged_step(id, member)
     };
     record_timeout(draft, id, step.released.len());
     record_step(draft, id, step);
@@ -76,6 +76,6 @@ fn record_timeout(draft: &mut Draft, id: &MemberId, count: usize) {
 }
 
 /// Whether responses repeat the assignment, because a rebalance may be waiting for its report.
-pub fn is_report_due(g: &Group, m: &Member) -> bool {
-    m.epoch != g.target_epoch && m.unseen_grants().next().is_some()
+pub fn is_report_due(group: &Group, member: &Member) -> bool {
+    member.epoch != group.target_epoch && member.unseen_grants().next().is_some()
 }

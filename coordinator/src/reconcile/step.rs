@@ -12,24 +12,24 @@ pub struct ReachableTarget<'a>(Vec<&'a Partition>);
 impl<'a> ReachableTarget<'a> {
     /// The member's target, without partitions of topics that it no longer subscribes to, without
     /// partitions that no longer exist, and without those that it has just given up.
-    pub fn of(g: &'a Group, id: &MemberId, m: &Member) -> Self {
+    pub fn of(group: &'a Group, id: &MemberId, member: &Member) -> Self {
         let mut topic: Option<(&'a TopicName, i32)> = None;
         let exists = |p: &&'a Partition| {
             // The target is sorted, so each topic is looked up once.
             let (_, partitions) = match topic {
                 Some(same) if *same.0 == p.topic => same,
-                _ => *topic.insert((&p.topic, usable_partitions(g, m, &p.topic))),
+                _ => *topic.insert((&p.topic, usable_partitions(group, member, &p.topic))),
             };
-            let exists = match g.keys.is_some() && p.topic.is_keys() {
-                true => partitions > 0 && g.is_assignable(p),
+            let exists = match group.keys.is_some() && p.topic.is_keys() {
+                true => partitions > 0 && group.is_assignable(p),
                 false => p.partition < partitions,
             };
-            exists && !g.awaits_other_owner(m, p)
+            exists && !group.awaits_other_owner(member, p)
         };
-        Self(g.target.get(id).into_iter().flatten().filter(exists).collect())
+        Self(group.target.get(id).into_iter().flatten().filter(exists).collect())
     }
-    pub fn contains(&self, p: &Partition) -> bool {
-        self.0.binary_search(&p).is_ok()
+    pub fn contains(&self, partition: &Partition) -> bool {
+        self.0.binary_search(&partition).is_ok()
     }
     pub fn iter(&self) -> impl Iterator<Item = &'a Partition> {
         self.0.iter().copied()
@@ -50,20 +50,20 @@ pub fn contains_in_order<'a>(
 
 /// The number of partitions of a topic that the member can have. 0 if it does not subscribe to the
 /// topic, or if the target was computed for an earlier topic of this name.
-fn usable_partitions(g: &Group, m: &Member, topic: &TopicName) -> i32 {
-    let target_id = g.target_topics.get(topic).map(|t| t.id);
-    let current = g.topics.get(topic).filter(|t| target_id == Some(t.id));
-    current.filter(|_| g.subscribes(m, topic)).map_or(0, |t| t.partitions)
+fn usable_partitions(group: &Group, member: &Member, topic: &TopicName) -> i32 {
+    let target_id = group.target_topics.get(topic).map(|t| t.id);
+    let current = group.topics.get(topic).filter(|t| target_id == Some(t.id));
+    current.filter(|_| group.subscribes(member, topic)).map_or(0, |t| t.partitions)
 }
 
 /// A step that changes nothing.
-pub fn unchanged_step(id: &MemberId, m: &Member) -> Reconciled {
+pub fn unchanged_step(id: &MemberId, member: &Member) -> Reconciled {
     Reconciled {
         member: id.clone(),
-        epoch: m.epoch,
-        previous_epoch: m.previous_epoch,
-        state: m.state,
-        revision: m.assignment_revision,
+        epoch: member.epoch,
+        previous_epoch: member.previous_epoch,
+        state: member.state,
+        revision: member.assignment_revision,
         released: Vec::new(),
         revoked: Vec::new(),
         granted: Vec::new(),

@@ -8,78 +8,82 @@ use crate::{
 
 /// One step of reconciliation. Released partitions leave the owner map before others are granted.
 pub(super) fn reconciled(
-    g: &mut Group,
-    r: &Reconciled,
+    group: &mut Group,
+    reconciled: &Reconciled,
     last_token: &mut u64,
 ) -> Result<(), Violation> {
-    if r.epoch > g.target_epoch {
+    if reconciled.epoch > group.target_epoch {
         return Err(Violation::Epochs {
             what: format!(
                 "member {} at epoch {} above the target's {}",
-                r.member, r.epoch, g.target_epoch
+                reconciled.member, reconciled.epoch, group.target_epoch
             ),
         });
     }
-    let m = g.members.get_mut(&r.member).ok_or_else(|| missing(format!("member {}", r.member)))?;
-    if r.revision != m.assignment_revision {
-        advance_token(r.revision.0, last_token)?;
+    let m = group
+        .members
+        .get_mut(&reconciled.member)
+        .ok_or_else(|| missing(format!("member {}", reconciled.member)))?;
+    if reconciled.revision != m.assignment_revision {
+        advance_token(reconciled.revision.0, last_token)?;
     }
-    release(m, r, &mut g.owners)?;
-    revoke(m, r, &mut g.owners)?;
-    for (p, token) in &r.granted {
+    release(m, reconciled, &mut group.owners)?;
+    revoke(m, reconciled, &mut group.owners)?;
+    for (p, token) in &reconciled.granted {
         advance_token(token.0, last_token)?;
-        let topic = g.topics.get(&p.topic).ok_or_else(|| missing(format!("the topic of {p}")))?;
+        let topic =
+            group.topics.get(&p.topic).ok_or_else(|| missing(format!("the topic of {p}")))?;
         let given_back = m.pending.remove(p).is_some();
         // I1 one-owner: the record that frees a partition must come before the one that grants it.
-        if let Some(o) = g.owners.get(p)
-            && !(given_back && o.member == r.member)
+        if let Some(o) = group.owners.get(p)
+            && !(given_back && o.member == reconciled.member)
         {
             return Err(Violation::SecondOwner {
                 partition: p.clone(),
                 owner: o.member.clone(),
-                member: r.member.clone(),
+                member: reconciled.member.clone(),
             });
         }
         let owner = Owner {
-            member: r.member.clone(),
+            member: reconciled.member.clone(),
             incarnation: m.incarnation,
             token: *token,
             state: OwnerState::Assigned,
         };
-        g.owners.insert(p.clone(), owner);
+        group.owners.insert(p.clone(), owner);
         let grant = Grant {
             token: *token,
-            granted_at: r.revision,
+            granted_at: reconciled.revision,
             topic_id: topic.id,
-            epoch: r.epoch,
+            epoch: reconciled.epoch,
             is_unseen: false,
         };
         m.assigned.insert(p.clone(), grant);
-        use_preparation(m, p, r.revision);
+        use_preparation(m, p, reconciled.revision);
     }
     (m.epoch, m.previous_epoch, m.state, m.assignment_revision) =
-        (r.epoch, r.previous_epoch, r.state, r.revision);
-    if let (Some(s), Some(step)) = (&mut m.streams, &r.standby) {
+        (reconciled.epoch, reconciled.previous_epoch, reconciled.state, reconciled.revision);
+    if let (Some(s), Some(step)) = (&mut m.streams, &reconciled.standby) {
         (s.standby, s.revoked_standby) = (step.assigned.clone(), step.revoked.clone());
-        s.revoked_at = r.revision;
+        s.revoked_at = reconciled.revision;
     }
-    free_removed_keys(g, r.released.iter());
+    free_removed_keys(group, reconciled.released.iter());
     Ok(())
 }
 
 /// The member has stopped using these partitions: they are free.
 fn release(
-    m: &mut Member,
-    r: &Reconciled,
+    member: &mut Member,
+    reconciled: &Reconciled,
     owners: &mut SharedMap<Partition, Owner>,
 ) -> Result<(), Violation> {
-    for p in &r.released {
+    for p in &reconciled.released {
         // A Kafka member may report that it does not own a partition that is to be revoked. The
         // partition is then released without a revocation.
-        let owned =
-            m.pending.remove(p).is_some() || (m.is_kafka() && m.assigned.remove(p).is_some());
+        let owned = member.pending.remove(p).is_some()
+            || (member.is_kafka() && member.assigned.remove(p).is_some());
         if !owned {
-            return Err(missing(format!("{p}, pending at {}", r.member)));
+            return Err(missing(format!("{p}, pending at {}", reconciled.member)));
         }
         owners.remove(p);
     }
@@ -88,37 +92,37 @@ fn release(
 
 /// The member must stop using these partitions and confirm it.
 fn revoke(
-    m: &mut Member,
-    r: &Reconciled,
+    member: &mut Member,
+    reconciled: &Reconciled,
     owners: &mut SharedMap<Partition, Owner>,
 ) -> Result<(), Violation> {
-    for p in &r.revoked {
-        let grant = m
+    for p in &reconciled.revoked {
+        let grant = member
             .assigned
             .remove(p)
-            .ok_or_else(|| missing(format!("{p}, assigned to {}", r.member)))?;
-        m.pending.insert(p.clone(), Pending { grant, revoked_at: r.revision });
+            .ok_or_else(|| missing(format!("{p}, assigned to {}", reconciled.member)))?;
+        member.pending.insert(p.clone(), Pending { grant, revoked_at: reconciled.revision });
         if let Some(o) = owners.get_mut(p) {
             o.state = OwnerState::PendingRevocation;
         }
     }
-    if m.is_kafka() && !r.revoked.is_empty() {
+    if member.is_kafka() && !reconciled.revoked.is_empty() {
         // One rebalance timeout covers all pending partitions of a Kafka member.
-        m.pending.values_mut().for_each(|x| x.revoked_at = r.revision);
+        member.pending.values_mut().for_each(|x| x.revoked_at = reconciled.revision);
     }
     Ok(())
 }
 
 /// New tokens for all assigned partitions of a member, which may be another process now.
 pub(super) fn regranted(
-    g: &mut Group,
+    group: &mut Group,
     member: &MemberId,
     revision: AssignmentRevision,
     tokens: &[(Partition, FencingToken)],
     last_token: &mut u64,
 ) -> Result<(), Violation> {
     advance_token(revision.0, last_token)?;
-    let m = g.members.get_mut(member).ok_or_else(|| missing(format!("member {member}")))?;
+    let m = group.members.get_mut(member).ok_or_else(|| missing(format!("member {member}")))?;
     if m.assigned.len() != tokens.len() {
         return Err(Violation::Broken {
             what: format!(
@@ -133,7 +137,7 @@ pub(super) fn regranted(
         advance_token(token.0, last_token)?;
         let x = m.assigned.get_mut(p).ok_or_else(|| missing(format!("{p} of {member}")))?;
         (x.token, x.granted_at) = (*token, revision);
-        g.owners.insert(
+        group.owners.insert(
             p.clone(),
             Owner {
                 member: member.clone(),
@@ -146,19 +150,20 @@ pub(super) fn regranted(
     Ok(())
 }
 
-pub(super) fn unseen(m: &mut Member, since: AssignmentRevision) -> Result<(), Violation> {
-    let new = m.assigned.iter().filter(|(_, x)| x.granted_at >= since).map(|(p, _)| p.clone());
+pub(super) fn unseen(member: &mut Member, since: AssignmentRevision) -> Result<(), Violation> {
+    let new = member.assigned.iter().filter(|(_, x)| x.granted_at >= since).map(|(p, _)| p.clone());
     let new: Vec<Partition> = new.collect();
-    set_unseen(m, &new, true)
+    set_unseen(member, &new, true)
 }
 
 pub(super) fn set_unseen(
-    m: &mut Member,
+    member: &mut Member,
     partitions: &[Partition],
     is_unseen: bool,
 ) -> Result<(), Violation> {
     for p in partitions {
-        let grant = m.assigned.get_mut(p).or_else(|| m.pending.get_mut(p).map(|x| &mut x.grant));
+        let grant =
+            member.assigned.get_mut(p).or_else(|| member.pending.get_mut(p).map(|x| &mut x.grant));
         grant.ok_or_else(|| missing(format!("a grant of {p}")))?.is_unseen = is_unseen;
     }
     Ok(())

@@ -10,28 +10,28 @@ use std::{collections::BTreeMap, sync::Arc};
 
 /// Applies one record about a classic group.
 pub fn apply_classic_record(
-    g: &mut Group,
-    r: &ClassicRecord,
+    group: &mut Group,
+    record: &ClassicRecord,
     last_token: &mut u64,
 ) -> Result<(), Violation> {
-    match r {
-        ClassicRecord::Opened { time_ms } => return opened(g, *time_ms),
-        ClassicRecord::Closed => return closed(g),
+    match record {
+        ClassicRecord::Opened { time_ms } => return opened(group, *time_ms),
+        ClassicRecord::Closed => return closed(group),
         ClassicRecord::MemberProtocolChanged { member, metadata } => {
-            let m = g.members.get_mut(member).filter(|m| m.is_kafka());
+            let m = group.members.get_mut(member).filter(|m| m.is_kafka());
             m.ok_or_else(|| unknown_member(member))?.classic = metadata.clone().map(Box::new);
             return Ok(());
         }
         ClassicRecord::Upgraded { revision, members, topics, metadata_revision } => {
-            (g.topics, g.target_topics, g.metadata_revision) =
+            (group.topics, group.target_topics, group.metadata_revision) =
                 (topics.clone(), topics.clone(), *metadata_revision);
-            return upgraded(g, *revision, members, last_token);
+            return upgraded(group, *revision, members, last_token);
         }
-        ClassicRecord::Downgraded(new) => return downgraded(g, new),
+        ClassicRecord::Downgraded(new) => return downgraded(group, new),
         _ => {}
     }
-    let c = g.classic.as_deref_mut().ok_or_else(|| broken("the group is not a classic one"))?;
-    match r {
+    let c = group.classic.as_deref_mut().ok_or_else(|| broken("the group is not a classic one"))?;
+    match record {
         ClassicRecord::Joined { member, protocol_type, state } => {
             joined(c, member, protocol_type, state)
         }
@@ -60,117 +60,119 @@ pub fn apply_classic_record(
     }
 }
 
-fn opened(g: &mut Group, time_ms: u64) -> Result<(), Violation> {
-    if !g.members.is_empty() || !g.holds.is_empty() || g.classic.is_some() {
+fn opened(group: &mut Group, time_ms: u64) -> Result<(), Violation> {
+    if !group.members.is_empty() || !group.holds.is_empty() || group.classic.is_some() {
         return Err(broken(
             "a group with members, holds or a generation was opened as a classic one",
         ));
     }
-    let generation = g.inherited_epoch.unwrap_or(0);
-    g.classic = Some(Box::new(ClassicGroup {
+    let generation = group.inherited_epoch.unwrap_or(0);
+    group.classic = Some(Box::new(ClassicGroup {
         generation,
         empty_since_ms: time_ms,
         ..ClassicGroup::default()
     }));
-    reset_epochs(g);
+    reset_epochs(group);
     Ok(())
 }
 
-fn closed(g: &mut Group) -> Result<(), Violation> {
-    if g.classic.take().is_none_or(|c| !c.members.is_empty()) {
+fn closed(group: &mut Group) -> Result<(), Violation> {
+    if group.classic.take().is_none_or(|c| !c.members.is_empty()) {
         return Err(broken("a classic group with members was closed"));
     }
-    reset_epochs(g);
+    reset_epochs(group);
     Ok(())
 }
 
 /// A static member returned under a new id.
-fn replaced(c: &mut ClassicGroup, old: &MemberId, new: &MemberId) -> Result<(), Violation> {
-    let m = c.members.remove(old).ok_or_else(|| unknown_member(old))?;
+fn replaced(classic: &mut ClassicGroup, old: &MemberId, new: &MemberId) -> Result<(), Violation> {
+    let m = classic.members.remove(old).ok_or_else(|| unknown_member(old))?;
     let instance =
         m.instance_id.clone().ok_or_else(|| broken(format!("{old} is not a static member")))?;
-    c.static_members.insert(instance, new.clone());
-    if c.is_assigning(old) {
-        c.assigning_member = Some(new.clone());
+    classic.static_members.insert(instance, new.clone());
+    if classic.is_assigning(old) {
+        classic.assigning_member = Some(new.clone());
     }
-    match c.members.insert(new.clone(), m) {
+    match classic.members.insert(new.clone(), m) {
         None => Ok(()),
         Some(_) => Err(broken(format!("{new} is a member already"))),
     }
 }
 
-fn join_phase_started(c: &mut ClassicGroup) -> Result<(), Violation> {
-    if c.phase == ClassicPhase::Preparing {
+fn join_phase_started(classic: &mut ClassicGroup) -> Result<(), Violation> {
+    if classic.phase == ClassicPhase::Preparing {
         return Err(broken("the join phase began twice"));
     }
-    if c.phase == ClassicPhase::Completing {
+    if classic.phase == ClassicPhase::Completing {
         // No member has received an assignment of the unfinished generation. A cooperative member
         // reported its partitions in its join.
-        for m in c.members.values_mut().filter(|m| !m.assignment.0.is_empty()) {
+        for m in classic.members.values_mut().filter(|m| !m.assignment.0.is_empty()) {
             Arc::make_mut(m).assignment = Opaque::default();
         }
     }
-    c.phase = ClassicPhase::Preparing;
+    classic.phase = ClassicPhase::Preparing;
     Ok(())
 }
 
 fn generation_started(
-    c: &mut ClassicGroup,
+    classic: &mut ClassicGroup,
     generation: i32,
     time_ms: u64,
     protocol: &Option<String>,
 ) -> Result<(), Violation> {
-    if c.phase != ClassicPhase::Preparing || generation != c.generation + 1 {
+    if classic.phase != ClassicPhase::Preparing || generation != classic.generation + 1 {
         return Err(broken(format!(
             "generation {generation} after {} in phase {:?}",
-            c.generation, c.phase
+            classic.generation, classic.phase
         )));
     }
-    if protocol.is_some() == c.members.is_empty() {
+    if protocol.is_some() == classic.members.is_empty() {
         return Err(broken(format!(
             "generation {generation} with strategy {protocol:?} and {} members",
-            c.members.len()
+            classic.members.len()
         )));
     }
-    (c.generation, c.protocol) = (generation, protocol.clone());
-    if c.members.is_empty() {
-        (c.phase, c.empty_since_ms) = (ClassicPhase::Empty, time_ms);
+    (classic.generation, classic.protocol) = (generation, protocol.clone());
+    if classic.members.is_empty() {
+        (classic.phase, classic.empty_since_ms) = (ClassicPhase::Empty, time_ms);
     } else {
-        c.phase = ClassicPhase::Completing;
+        classic.phase = ClassicPhase::Completing;
     }
     Ok(())
 }
 
 fn assigned(
-    c: &mut ClassicGroup,
+    classic: &mut ClassicGroup,
     generation: i32,
     assignments: &BTreeMap<MemberId, Opaque>,
 ) -> Result<(), Violation> {
-    if c.phase != ClassicPhase::Completing || generation != c.generation {
+    if classic.phase != ClassicPhase::Completing || generation != classic.generation {
         return Err(broken(format!(
             "an assignment of generation {generation} in phase {:?} of {}",
-            c.phase, c.generation
+            classic.phase, classic.generation
         )));
     }
-    for (id, m) in &mut c.members {
+    for (id, m) in &mut classic.members {
         let assignment = assignments.get(id).cloned().unwrap_or_default();
         if m.assignment != assignment {
             Arc::make_mut(m).assignment = assignment;
         }
     }
-    c.phase = ClassicPhase::Stable;
+    classic.phase = ClassicPhase::Stable;
     Ok(())
 }
 
 /// The classic group becomes a consumer group. Its members keep their partitions under new tokens.
 fn upgraded(
-    g: &mut Group,
+    group: &mut Group,
     revision: AssignmentRevision,
     members: &[ConvertedMember],
     last_token: &mut u64,
 ) -> Result<(), Violation> {
-    let c =
-        g.classic.take().ok_or_else(|| broken("a group that is no classic one was converted"))?;
+    let c = group
+        .classic
+        .take()
+        .ok_or_else(|| broken("a group that is no classic one was converted"))?;
     if members.len() != c.members.len()
         || !members.iter().all(|m| c.members.contains_key(&m.member))
     {
@@ -179,41 +181,43 @@ fn upgraded(
     advance_token(revision.0, last_token)?;
     // Epoch 0 is possible only without members. The next join raises it, so no member receives it.
     let epoch = c.generation.max(i32::from(!members.is_empty()));
-    (g.epoch, g.target_epoch) = (epoch, epoch);
-    g.target.clear();
+    (group.epoch, group.target_epoch) = (epoch, epoch);
+    group.target.clear();
     for x in members {
-        let assigned = grant_converted(g, x, revision, epoch, last_token)?;
-        g.target.insert(x.member.clone(), assigned.keys().cloned().collect());
+        let assigned = grant_converted(group, x, revision, epoch, last_token)?;
+        group.target.insert(x.member.clone(), assigned.keys().cloned().collect());
         if let Some(i) = &x.instance_id {
-            g.instances.insert(i.clone(), x.member.clone());
+            group.instances.insert(i.clone(), x.member.clone());
         }
-        g.members.insert(x.member.clone(), converted_member(x, assigned, revision, epoch).into());
+        group
+            .members
+            .insert(x.member.clone(), converted_member(x, assigned, revision, epoch).into());
     }
     Ok(())
 }
 
 /// Adds the partitions of a converted member to the owner map.
 fn grant_converted(
-    g: &mut Group,
-    x: &ConvertedMember,
+    group: &mut Group,
+    converted: &ConvertedMember,
     revision: AssignmentRevision,
     epoch: Epoch,
     last_token: &mut u64,
 ) -> Result<PartitionMap<Grant>, Violation> {
     let mut assigned = PartitionMap::default();
-    for (p, topic_id, token) in &x.assigned {
+    for (p, topic_id, token) in &converted.assigned {
         advance_token(token.0, last_token)?;
         let owner = Owner {
-            member: x.member.clone(),
+            member: converted.member.clone(),
             incarnation: Incarnation::default(),
             token: *token,
             state: OwnerState::Assigned,
         };
-        if let Some(other) = g.owners.insert(p.clone(), owner) {
+        if let Some(other) = group.owners.insert(p.clone(), owner) {
             return Err(Violation::SecondOwner {
                 partition: p.clone(),
                 owner: other.member,
-                member: x.member.clone(),
+                member: converted.member.clone(),
             });
         }
         let grant = Grant {
@@ -229,16 +233,17 @@ fn grant_converted(
 }
 
 fn converted_member(
-    x: &ConvertedMember,
+    converted: &ConvertedMember,
     assigned: PartitionMap<Grant>,
     revision: AssignmentRevision,
     epoch: Epoch,
 ) -> Member {
-    let (metadata, session_ms) = (x.metadata.clone(), x.classic_metadata.session_timeout_ms);
+    let (metadata, session_ms) =
+        (converted.metadata.clone(), converted.classic_metadata.session_timeout_ms);
     Member {
         protocol: Protocol::Consumer,
         incarnation: Incarnation::default(),
-        instance_id: x.instance_id.clone(),
+        instance_id: converted.instance_id.clone(),
         rack: metadata.rack,
         capacity: metadata.capacity,
         rebalance_timeout_ms: metadata.rebalance_timeout_ms,
@@ -255,7 +260,7 @@ fn converted_member(
         pending: PartitionMap::default(),
         assignment_revision: revision,
         joined_at: revision,
-        classic: Some(Box::new(x.classic_metadata.clone())),
+        classic: Some(Box::new(converted.classic_metadata.clone())),
         draining: false,
         stated: None,
         streams: None,
@@ -265,11 +270,11 @@ fn converted_member(
 }
 
 /// The consumer group becomes a classic group. All its members already use the classic protocol.
-fn downgraded(g: &mut Group, new: &DowngradedGroup) -> Result<(), Violation> {
-    if g.classic.is_some()
-        || !g.holds.is_empty()
-        || g.members.len() != new.members.len()
-        || g.members.iter().any(|(id, m)| m.classic.is_none() || !new.members.contains_key(id))
+fn downgraded(group: &mut Group, new: &DowngradedGroup) -> Result<(), Violation> {
+    if group.classic.is_some()
+        || !group.holds.is_empty()
+        || group.members.len() != new.members.len()
+        || group.members.iter().any(|(id, m)| m.classic.is_none() || !new.members.contains_key(id))
     {
         return Err(broken(
             "a group with holds or with consumer members was converted to a classic one",
@@ -278,7 +283,7 @@ fn downgraded(g: &mut Group, new: &DowngradedGroup) -> Result<(), Violation> {
     let mut c = ClassicGroup {
         phase: ClassicPhase::Stable,
         empty_since_ms: new.time_ms,
-        generation: g.epoch,
+        generation: group.epoch,
         protocol_type: Some(CONSUMER_PROTOCOL_TYPE.into()),
         protocol: Some(new.protocol.clone()),
         ..ClassicGroup::default()
@@ -291,87 +296,91 @@ fn downgraded(g: &mut Group, new: &DowngradedGroup) -> Result<(), Violation> {
         c.members.insert(id.clone(), Arc::new(m.clone()));
     }
     set_assigning_member(&mut c, &Some(new.assigning_member.clone()))?;
-    g.classic = Some(Box::new(c));
-    g.target_epoch = g.epoch;
-    g.rebalancing_since = None;
-    g.pause = None;
-    g.members.clear();
-    g.instances.clear();
-    g.regex_subscribers.clear();
-    g.regexes.clear();
-    g.owners.clear();
-    g.target.clear();
-    g.target_topics.clear();
-    g.topics.clear();
+    group.classic = Some(Box::new(c));
+    group.target_epoch = group.epoch;
+    group.rebalancing_since = None;
+    group.pause = None;
+    group.members.clear();
+    group.instances.clear();
+    group.regex_subscribers.clear();
+    group.regexes.clear();
+    group.owners.clear();
+    group.target.clear();
+    group.target_topics.clear();
+    group.topics.clear();
     Ok(())
 }
 
 /// An empty group that changes its protocol starts again at its first epoch. Offsets, history and
 /// fenced incarnations stay.
-fn reset_epochs(g: &mut Group) {
-    g.epoch = g.first_epoch();
-    g.target_epoch = g.epoch;
-    g.pause = None;
-    g.streams = None;
-    g.target.clear();
-    g.topics.clear();
+fn reset_epochs(group: &mut Group) {
+    group.epoch = group.first_epoch();
+    group.target_epoch = group.epoch;
+    group.pause = None;
+    group.streams = None;
+    group.target.clear();
+    group.topics.clear();
 }
 
 fn joined(
-    c: &mut ClassicGroup,
+    classic: &mut ClassicGroup,
     member: &MemberId,
     protocol_type: &str,
     state: &ClassicMember,
 ) -> Result<(), Violation> {
-    if c.members.is_empty() {
-        c.protocol_type = Some(protocol_type.to_string());
+    if classic.members.is_empty() {
+        classic.protocol_type = Some(protocol_type.to_string());
     }
-    if c.protocol_type.as_deref() != Some(protocol_type) {
+    if classic.protocol_type.as_deref() != Some(protocol_type) {
         return Err(broken(format!(
             "{member} speaks {protocol_type}, the group {:?}",
-            c.protocol_type
+            classic.protocol_type
         )));
     }
     let mut m = state.clone();
-    if let Some(old) = c.members.remove(member) {
-        count_protocols(c, &old.protocols, false);
+    if let Some(old) = classic.members.remove(member) {
+        count_protocols(classic, &old.protocols, false);
         m.assignment = old.assignment.clone();
     }
     if let Some(i) = &m.instance_id
-        && c.static_members
+        && classic
+            .static_members
             .insert(i.clone(), member.clone())
             .is_some_and(|before| before != *member)
     {
         return Err(broken(format!("instance {i} has another member")));
     }
-    count_protocols(c, &m.protocols, true);
-    c.members.insert(member.clone(), Arc::new(m));
-    c.assigning_member.get_or_insert_with(|| member.clone());
+    count_protocols(classic, &m.protocols, true);
+    classic.members.insert(member.clone(), Arc::new(m));
+    classic.assigning_member.get_or_insert_with(|| member.clone());
     Ok(())
 }
 
 /// Updates the number of members that support each strategy. A strategy that one member names twice
 /// counts once.
-fn count_protocols(c: &mut ClassicGroup, protocols: &[(String, Opaque)], more: bool) {
+fn count_protocols(classic: &mut ClassicGroup, protocols: &[(String, Opaque)], more: bool) {
     for (i, (name, _)) in protocols.iter().enumerate() {
         if protocols[..i].iter().any(|(n, _)| n == name) {
             continue;
         }
-        let n = c.offered.entry(name.clone()).or_default();
+        let n = classic.offered.entry(name.clone()).or_default();
         *n = if more { *n + 1 } else { n.saturating_sub(1) };
         if *n == 0 {
-            c.offered.remove(name);
+            classic.offered.remove(name);
         }
     }
 }
 
-fn set_assigning_member(c: &mut ClassicGroup, member: &Option<MemberId>) -> Result<(), Violation> {
-    if member.is_none() != c.members.is_empty()
-        || member.as_ref().is_some_and(|m| !c.members.contains_key(m))
+fn set_assigning_member(
+    classic: &mut ClassicGroup,
+    member: &Option<MemberId>,
+) -> Result<(), Violation> {
+    if member.is_none() != classic.members.is_empty()
+        || member.as_ref().is_some_and(|m| !classic.members.contains_key(m))
     {
-        return Err(broken(format!("{member:?} assigns for {} members", c.members.len())));
+        return Err(broken(format!("{member:?} assigns for {} members", classic.members.len())));
     }
-    c.assigning_member = member.clone();
+    classic.assigning_member = member.clone();
     Ok(())
 }
 

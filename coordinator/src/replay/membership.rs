@@ -16,14 +16,14 @@ const FENCED_MAX: usize = 1_000;
 
 /// A member is gone. Its partitions are free or held, and its incarnation is fenced or may rejoin.
 pub(super) fn removed(
-    g: &mut Group,
+    group: &mut Group,
     member: &MemberId,
     freed: &[Partition],
     held: &[Partition],
     fence_it: bool,
     keeps_topic_ids: bool,
 ) -> Result<(), Violation> {
-    let m = g.members.remove(member).ok_or_else(|| missing(format!("member {member}")))?;
+    let m = group.members.remove(member).ok_or_else(|| missing(format!("member {member}")))?;
     if m.assigned.len() + m.pending.len() != freed.len() + held.len() {
         return Err(Violation::Broken {
             what: format!("the removal of {member} does not name all its partitions"),
@@ -32,7 +32,7 @@ pub(super) fn removed(
     let granted = |p: &Partition| m.assigned.get(p).or(m.pending.get(p).map(|x| &x.grant));
     for p in freed {
         granted(p).ok_or_else(|| missing(format!("{p} of {member}")))?;
-        g.owners.remove(p);
+        group.owners.remove(p);
     }
     for p in held {
         let grant = granted(p).ok_or_else(|| missing(format!("{p} of {member}")))?;
@@ -44,34 +44,34 @@ pub(super) fn removed(
             enforced_session_ms: m.session_enforced_ms,
             topic_id: keeps_topic_ids.then_some(grant.topic_id),
         };
-        g.holds.insert(p.clone(), hold);
-        if let Some(o) = g.owners.get_mut(p) {
+        group.holds.insert(p.clone(), hold);
+        if let Some(o) = group.owners.get_mut(p) {
             o.state = OwnerState::Held;
         }
     }
-    free_removed_keys(g, freed.iter());
-    if g.pause.is_none() {
-        g.target.remove(member);
+    free_removed_keys(group, freed.iter());
+    if group.pause.is_none() {
+        group.target.remove(member);
     }
-    forget_instance(g, m.instance_id.as_ref(), member);
-    count_regex_subscriber(g, m.regex.as_ref(), None);
+    forget_instance(group, m.instance_id.as_ref(), member);
+    count_regex_subscriber(group, m.regex.as_ref(), None);
     if m.is_kafka() {
         return Ok(()); // Kafka members have no incarnation
     }
     if fence_it {
-        fence(g, member, m.incarnation);
+        fence(group, member, m.incarnation);
     } else {
-        g.departed.push_back((member.clone(), m.incarnation));
-        if g.departed.len() > FENCED_MAX {
-            g.departed.pop_front();
+        group.departed.push_back((member.clone(), m.incarnation));
+        if group.departed.len() > FENCED_MAX {
+            group.departed.pop_front();
         }
     }
     Ok(())
 }
 
 /// A static member left temporarily. It keeps its assigned partitions and gives up pending ones.
-pub(super) fn static_member_left(g: &mut Group, member: &MemberId) -> Result<(), Violation> {
-    let m = member_mut(g, member)?;
+pub(super) fn static_member_left(group: &mut Group, member: &MemberId) -> Result<(), Violation> {
+    let m = member_mut(group, member)?;
     if m.instance_id.is_none() {
         return Err(Violation::Broken {
             what: format!("{member} left as a static member, but it has no instance id"),
@@ -89,46 +89,58 @@ pub(super) fn static_member_left(g: &mut Group, member: &MemberId) -> Result<(),
     let (is_kafka, incarnation) = (m.is_kafka(), m.incarnation);
     let pending = std::mem::take(&mut m.pending);
     for p in pending.keys() {
-        g.owners.remove(p);
+        group.owners.remove(p);
     }
-    free_removed_keys(g, pending.keys());
+    free_removed_keys(group, pending.keys());
     if !is_kafka {
-        fence(g, member, incarnation); // a late copy of a join must not bring the process back
+        fence(group, member, incarnation); // a late copy of a join must not bring the process back
     }
     Ok(())
 }
 
 /// A static member returned, perhaps under another member id.
-pub(super) fn replaced(g: &mut Group, r: &Replaced, last_token: &mut u64) -> Result<(), Violation> {
-    let mut m = g.members.remove(&r.old).ok_or_else(|| missing(format!("member {}", r.old)))?;
-    if m.epoch != STATIC_LEAVE_EPOCH || (r.old != r.new && g.members.contains_key(&r.new)) {
+pub(super) fn replaced(
+    group: &mut Group,
+    replaced: &Replaced,
+    last_token: &mut u64,
+) -> Result<(), Violation> {
+    let mut m = group
+        .members
+        .remove(&replaced.old)
+        .ok_or_else(|| missing(format!("member {}", replaced.old)))?;
+    if m.epoch != STATIC_LEAVE_EPOCH
+        || (replaced.old != replaced.new && group.members.contains_key(&replaced.new))
+    {
         return Err(Violation::Broken {
-            what: format!("{} at epoch {} cannot take the place of {}", r.new, m.epoch, r.old),
+            what: format!(
+                "{} at epoch {} cannot take the place of {}",
+                replaced.new, m.epoch, replaced.old
+            ),
         });
     }
-    if let Some(t) = g.target.remove(&r.old) {
-        g.target.insert(r.new.clone(), t);
+    if let Some(t) = group.target.remove(&replaced.old) {
+        group.target.insert(replaced.new.clone(), t);
     }
-    if let Some(t) = g.target_inputs.standbys.remove(&r.old) {
-        g.target_inputs.standbys.insert(r.new.clone(), t);
+    if let Some(t) = group.target_inputs.standbys.remove(&replaced.old) {
+        group.target_inputs.standbys.insert(replaced.new.clone(), t);
     }
     if let Some(i) = &m.instance_id {
-        g.instances.insert(i.clone(), r.new.clone());
+        group.instances.insert(i.clone(), replaced.new.clone());
     }
-    (m.epoch, m.previous_epoch, m.joined_at) = (0, 0, r.revision);
-    (m.incarnation, m.draining, m.upcoming) = (r.incarnation, false, Default::default());
-    (m.session_advertised_ms, m.session_enforced_ms) = (r.session_ms, r.session_ms);
-    g.members.insert(r.new.clone(), m);
-    regranted(g, &r.new, r.revision, &r.tokens, last_token)
+    (m.epoch, m.previous_epoch, m.joined_at) = (0, 0, replaced.revision);
+    (m.incarnation, m.draining, m.upcoming) = (replaced.incarnation, false, Default::default());
+    (m.session_advertised_ms, m.session_enforced_ms) = (replaced.session_ms, replaced.session_ms);
+    group.members.insert(replaced.new.clone(), m);
+    regranted(group, &replaced.new, replaced.revision, &replaced.tokens, last_token)
 }
 
 /// Maps an instance id to its member. An instance id has one member at a time.
 fn set_instance(
-    g: &mut Group,
+    group: &mut Group,
     instance: Option<&InstanceId>,
     member: &MemberId,
 ) -> Result<(), Violation> {
-    match instance.map(|i| g.instances.insert(i.clone(), member.clone())) {
+    match instance.map(|i| group.instances.insert(i.clone(), member.clone())) {
         Some(Some(other)) if other != *member => Err(Violation::Broken {
             what: format!("the instance id of {member} belongs to {other}"),
         }),
@@ -136,38 +148,39 @@ fn set_instance(
     }
 }
 
-fn forget_instance(g: &mut Group, instance: Option<&InstanceId>, member: &MemberId) {
+fn forget_instance(group: &mut Group, instance: Option<&InstanceId>, member: &MemberId) {
     if let Some(i) = instance
-        && g.instances.get(i) == Some(member)
+        && group.instances.get(i) == Some(member)
     {
-        g.instances.remove(i);
+        group.instances.remove(i);
     }
 }
 
-fn fence(g: &mut Group, member: &MemberId, incarnation: Incarnation) {
-    g.fenced.push_back((member.clone(), incarnation));
-    while g.fenced.len() > FENCED_MAX {
-        g.fenced.pop_front();
+fn fence(group: &mut Group, member: &MemberId, incarnation: Incarnation) {
+    group.fenced.push_back((member.clone(), incarnation));
+    while group.fenced.len() > FENCED_MAX {
+        group.fenced.pop_front();
     }
 }
 
-pub(super) fn declared_dead(g: &mut Group, member: &MemberId, incarnation: Incarnation) {
-    g.departed.retain(|(id, i)| id != member || *i != incarnation);
-    if !g.is_fenced(member, incarnation) {
-        fence(g, member, incarnation);
+pub(super) fn declared_dead(group: &mut Group, member: &MemberId, incarnation: Incarnation) {
+    group.departed.retain(|(id, i)| id != member || *i != incarnation);
+    if !group.is_fenced(member, incarnation) {
+        fence(group, member, incarnation);
     }
 }
 
-pub(super) fn claimants_added(g: &mut Group, fingerprints: &[u32]) {
-    let all = g.claimants.get_or_insert_default();
+pub(super) fn claimants_added(group: &mut Group, fingerprints: &[u32]) {
+    let all = group.claimants.get_or_insert_default();
     all.extend(fingerprints);
     // As many processes as the tombstones and the members can name.
-    let excess = all.len().saturating_sub(2 * FENCED_MAX + g.members.len());
+    let excess = all.len().saturating_sub(2 * FENCED_MAX + group.members.len());
     all.drain(..excess);
 }
 
-pub(super) fn tombstones_expired(g: &mut Group, expired: &Tombstones) {
-    for (list, expired) in [(&mut g.fenced, &expired.fenced), (&mut g.departed, &expired.departed)]
+pub(super) fn tombstones_expired(group: &mut Group, expired: &Tombstones) {
+    for (list, expired) in
+        [(&mut group.fenced, &expired.fenced), (&mut group.departed, &expired.departed)]
     {
         list.retain(|(id, i)| expired.binary_search(&fingerprint(id, *i)).is_err());
         list.shrink_to_fit();
@@ -176,13 +189,17 @@ pub(super) fn tombstones_expired(g: &mut Group, expired: &Tombstones) {
 
 /// An accepted join. Partitions that the join does not free stay with the member until it confirms
 /// their revocation.
-pub(super) fn joined(g: &mut Group, j: &Joined, last_token: &mut u64) -> Result<(), Violation> {
-    advance_token(j.joined_at.0, last_token)?;
-    let old = g.members.remove(&j.member);
+pub(super) fn joined(
+    group: &mut Group,
+    joined: &Joined,
+    last_token: &mut u64,
+) -> Result<(), Violation> {
+    advance_token(joined.joined_at.0, last_token)?;
+    let old = group.members.remove(&joined.member);
     let mut m = Member {
-        protocol: j.protocol,
-        incarnation: j.incarnation,
-        instance_id: j.instance_id.clone(),
+        protocol: joined.protocol,
+        incarnation: joined.incarnation,
+        instance_id: joined.instance_id.clone(),
         rack: None,
         capacity: None,
         rebalance_timeout_ms: 0,
@@ -190,15 +207,15 @@ pub(super) fn joined(g: &mut Group, j: &Joined, last_token: &mut u64) -> Result<
         regex: None,
         assignor: None,
         client: Default::default(),
-        session_advertised_ms: j.session_advertised_ms,
-        session_enforced_ms: j.session_enforced_ms,
+        session_advertised_ms: joined.session_advertised_ms,
+        session_enforced_ms: joined.session_enforced_ms,
         epoch: 0,
         previous_epoch: 0,
         state: MemberState::Stable,
         assigned: Default::default(),
         pending: Default::default(),
-        assignment_revision: j.joined_at,
-        joined_at: j.joined_at,
+        assignment_revision: joined.joined_at,
+        joined_at: joined.joined_at,
         classic: None,
         draining: false,
         stated: None,
@@ -206,95 +223,99 @@ pub(super) fn joined(g: &mut Group, j: &Joined, last_token: &mut u64) -> Result<
         profile: Default::default(),
         upcoming: Default::default(),
     };
-    set_metadata(&mut m, &j.metadata);
-    if let Some(other) = g.members.values().next().filter(|o| o.subscribed == m.subscribed) {
+    set_metadata(&mut m, &joined.metadata);
+    if let Some(other) = group.members.values().next().filter(|o| o.subscribed == m.subscribed) {
         m.subscribed = other.subscribed.clone();
     }
     if let Some(old) = old {
         let old = old.take();
-        m.draining = old.draining && old.incarnation == j.incarnation;
+        m.draining = old.draining && old.incarnation == joined.incarnation;
         (m.assigned, m.pending, m.previous_epoch) = (old.assigned, old.pending, old.epoch);
-        count_regex_subscriber(g, old.regex.as_ref(), None);
-        forget_instance(g, old.instance_id.as_ref(), &j.member);
+        count_regex_subscriber(group, old.regex.as_ref(), None);
+        forget_instance(group, old.instance_id.as_ref(), &joined.member);
     }
-    set_instance(g, m.instance_id.as_ref(), &j.member)?;
-    count_regex_subscriber(g, None, m.regex.as_ref());
-    revoke_unfreed_partitions(g, &mut m, j)?;
-    if j.protocol == Protocol::Consumer {
-        g.members.insert(j.member.clone(), m.into());
+    set_instance(group, m.instance_id.as_ref(), &joined.member)?;
+    count_regex_subscriber(group, None, m.regex.as_ref());
+    revoke_unfreed_partitions(group, &mut m, joined)?;
+    if joined.protocol == Protocol::Consumer {
+        group.members.insert(joined.member.clone(), m.into());
         return Ok(()); // Kafka members have no incarnation
     }
-    fence_earlier_incarnations(g, j);
-    g.members.insert(j.member.clone(), m.into());
-    free_removed_keys(g, j.freed.iter());
+    fence_earlier_incarnations(group, joined);
+    group.members.insert(joined.member.clone(), m.into());
+    free_removed_keys(group, joined.freed.iter());
     Ok(())
 }
 
 /// Frees the partitions that the join gives up. Partitions granted after the join was sent stay
 /// with the member and are revoked under the join's own revision.
-fn revoke_unfreed_partitions(g: &mut Group, m: &mut Member, j: &Joined) -> Result<(), Violation> {
-    for p in &j.freed {
-        if m.assigned.remove(p).is_none() && m.pending.remove(p).is_none() {
-            return Err(missing(format!("{p} of {}", j.member)));
+fn revoke_unfreed_partitions(
+    group: &mut Group,
+    member: &mut Member,
+    joined: &Joined,
+) -> Result<(), Violation> {
+    for p in &joined.freed {
+        if member.assigned.remove(p).is_none() && member.pending.remove(p).is_none() {
+            return Err(missing(format!("{p} of {}", joined.member)));
         }
-        g.owners.remove(p);
+        group.owners.remove(p);
     }
-    for (p, grant) in std::mem::take(&mut m.assigned) {
-        m.pending.insert(p, Pending { grant, revoked_at: j.joined_at });
+    for (p, grant) in std::mem::take(&mut member.assigned) {
+        member.pending.insert(p, Pending { grant, revoked_at: joined.joined_at });
     }
-    for (p, x) in m.pending.iter_mut() {
-        x.revoked_at = j.joined_at;
-        if let Some(o) = g.owners.get_mut(p) {
+    for (p, x) in member.pending.iter_mut() {
+        x.revoked_at = joined.joined_at;
+        if let Some(o) = group.owners.get_mut(p) {
             o.state = OwnerState::PendingRevocation;
         }
     }
-    if !m.pending.is_empty() {
-        (m.state, m.epoch) = (MemberState::UnrevokedPartitions, g.target_epoch);
+    if !member.pending.is_empty() {
+        (member.state, member.epoch) = (MemberState::UnrevokedPartitions, group.target_epoch);
     }
     Ok(())
 }
 
 /// Fences every other incarnation of the member id. A late copy of its join must not replace the
 /// new process (`safety.md` 6).
-fn fence_earlier_incarnations(g: &mut Group, j: &Joined) {
-    if let Some(old) = j.replaces {
-        fence(g, &j.member, old);
+fn fence_earlier_incarnations(group: &mut Group, joined: &Joined) {
+    if let Some(old) = joined.replaces {
+        fence(group, &joined.member, old);
     }
-    if g.departed.iter().any(|(id, _)| *id == j.member) {
-        for (id, incarnation) in std::mem::take(&mut g.departed) {
-            if id != j.member {
-                g.departed.push_back((id, incarnation));
-            } else if incarnation != j.incarnation {
-                fence(g, &j.member, incarnation);
+    if group.departed.iter().any(|(id, _)| *id == joined.member) {
+        for (id, incarnation) in std::mem::take(&mut group.departed) {
+            if id != joined.member {
+                group.departed.push_back((id, incarnation));
+            } else if incarnation != joined.incarnation {
+                fence(group, &joined.member, incarnation);
             }
         }
     }
 }
 
 pub(super) fn member_updated(
-    g: &mut Group,
+    group: &mut Group,
     member: &MemberId,
     metadata: &MemberMetadata,
 ) -> Result<(), Violation> {
-    let m = member_mut(g, member)?;
+    let m = member_mut(group, member)?;
     let old_regex = m.regex.clone();
     set_metadata(m, metadata);
-    count_regex_subscriber(g, old_regex.as_ref(), metadata.regex.as_ref());
+    count_regex_subscriber(group, old_regex.as_ref(), metadata.regex.as_ref());
     Ok(())
 }
 
 pub(super) fn instance_changed(
-    g: &mut Group,
+    group: &mut Group,
     member: &MemberId,
     instance: &InstanceId,
 ) -> Result<(), Violation> {
-    let old = member_mut(g, member)?.instance_id.replace(instance.clone());
-    forget_instance(g, old.as_ref(), member);
-    set_instance(g, Some(instance), member)
+    let old = member_mut(group, member)?.instance_id.replace(instance.clone());
+    forget_instance(group, old.as_ref(), member);
+    set_instance(group, Some(instance), member)
 }
 
 pub(super) fn session_changed(
-    g: &mut Group,
+    group: &mut Group,
     member: &MemberId,
     advertised_ms: u64,
     enforced_ms: u64,
@@ -305,32 +326,33 @@ pub(super) fn session_changed(
              {enforced_ms} ms"
         )));
     }
-    let m = member_mut(g, member)?;
+    let m = member_mut(group, member)?;
     (m.session_advertised_ms, m.session_enforced_ms) = (advertised_ms, enforced_ms);
     Ok(())
 }
 
-fn set_metadata(m: &mut Member, new: &MemberMetadata) {
-    if *m.subscribed != new.subscribed {
-        m.subscribed = new.subscribed.clone().into();
+fn set_metadata(member: &mut Member, new: &MemberMetadata) {
+    if *member.subscribed != new.subscribed {
+        member.subscribed = new.subscribed.clone().into();
     }
-    (m.regex, m.assignor, m.rack) = (new.regex.clone(), new.assignor.clone(), new.rack.clone());
-    (m.stated, m.profile) = (new.stated.clone(), new.profile);
-    m.streams = new.streams.as_deref().map(|metadata| {
-        let before = m.streams.take().unwrap_or_default();
+    (member.regex, member.assignor, member.rack) =
+        (new.regex.clone(), new.assignor.clone(), new.rack.clone());
+    (member.stated, member.profile) = (new.stated.clone(), new.profile);
+    member.streams = new.streams.as_deref().map(|metadata| {
+        let before = member.streams.take().unwrap_or_default();
         Box::new(StreamsMember { metadata: metadata.clone(), ..*before })
     });
-    (m.rebalance_timeout_ms, m.client, m.capacity) =
+    (member.rebalance_timeout_ms, member.client, member.capacity) =
         (new.rebalance_timeout_ms, new.client.clone(), new.capacity);
 }
 
 /// Updates the number of members that use each regular expression.
-fn count_regex_subscriber(g: &mut Group, before: Option<&String>, now: Option<&String>) {
-    if let Some(n) = before.and_then(|r| g.regex_subscribers.get_mut(r)) {
+fn count_regex_subscriber(group: &mut Group, before: Option<&String>, now: Option<&String>) {
+    if let Some(n) = before.and_then(|r| group.regex_subscribers.get_mut(r)) {
         *n -= 1;
     }
-    g.regex_subscribers.retain(|_, n| *n > 0);
+    group.regex_subscribers.retain(|_, n| *n > 0);
     if let Some(r) = now {
-        *g.regex_subscribers.entry(r.clone()).or_default() += 1;
+        *group.regex_subscribers.entry(r.clone()).or_default() += 1;
     }
 }

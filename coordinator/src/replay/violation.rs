@@ -39,6 +39,13 @@ pub fn advance_token(token: u64, last: &mut u64) -> Result<(), Violation> {
     Ok(())
 }
 
-pub fn member_mut<'a>(g: &'a mut Group, member: &MemberId) -> Result<&'a mut Member, Violation> {
-    g.members.get_mut(member).map(|m| &mut **m).ok_or_else(|| missing(format!("member {member}")))
+pub fn member_mut<'a>(
+    group: &'a mut Group,
+    member: &MemberId,
+) -> Result<&'a mut Member, Violation> {
+    group
+        .members
+        .get_mut(member)
+        .map(|m| &mut **m)
+        .ok_or_else(|| missing(format!("member {member}")))
 }

@@ -28,15 +28,15 @@ pub(super) struct Burst {
 impl Burst {
     pub(super) const NONE: Burst = Burst { joined_at: Some(0), urgent_epoch: 0 };
 
-    /// Takes note of a batch that has led to `g`.
-    pub(super) fn replay(&mut self, records: &[Record], g: &Group) {
+    /// Takes note of a batch that has led to `group`.
+    pub(super) fn replay(&mut self, records: &[Record], group: &Group) {
         let mut is_join = false;
         for record in records {
             match record {
                 Record::Joined(_) => is_join = true,
                 Record::Removed { .. } => is_join = false,
                 Record::Epoch { .. } if is_join => (self.joined_at, is_join) = (None, false),
-                Record::Epoch { .. } => self.urgent_epoch = g.epoch,
+                Record::Epoch { .. } => self.urgent_epoch = group.epoch,
                 _ => {}
             }
         }
@@ -50,15 +50,16 @@ impl Burst {
     /// When the next target may be computed, if the last one was computed at `assigned_at`.
     pub(super) fn next_target(
         &self,
-        g: &Group,
+        group: &Group,
         assigned_at: Option<Millis>,
         limits: &Limits,
     ) -> Millis {
-        let interval_ms = g.assignment_interval_ms();
+        let interval_ms = group.assignment_interval_ms();
         let due = assigned_at.map_or(0, |at| at + interval_ms);
-        let joins = u64::try_from(g.epoch - g.target_epoch).unwrap_or(0);
-        let waits =
-            joins >= limits.burst_joins && self.urgent_epoch <= g.target_epoch && interval_ms > 0;
+        let joins = u64::try_from(group.epoch - group.target_epoch).unwrap_or(0);
+        let waits = joins >= limits.burst_joins
+            && self.urgent_epoch <= group.target_epoch
+            && interval_ms > 0;
         let Some(joined_at) = self.joined_at.filter(|_| waits) else { return due };
         (joined_at + QUIET_MS.max(joins / JOINS_PER_QUIET_MS)).clamp(due, due + DELAY_MAX_MS)
     }

@@ -44,62 +44,72 @@ pub(super) fn is_classic_command(source: &CommandSource, group: Option<&Group>) 
 }
 
 /// An OffsetCommit to a classic group as a command of the classic protocol.
-pub(super) fn generation_commit(w: &QueuedCommand, group: Option<&Group>) -> Option<QueuedCommand> {
-    let CommandSource::Request(Command::KafkaCommit(c)) = &w.source else { return None };
+pub(super) fn generation_commit(
+    queued: &QueuedCommand,
+    group: Option<&Group>,
+) -> Option<QueuedCommand> {
+    let CommandSource::Request(Command::KafkaCommit(c)) = &queued.source else { return None };
     group?.as_classic()?;
     let source = CommandSource::Request(Command::Classic(ClassicCommand::Commit(c.into())));
-    Some(QueuedCommand { source, ..w.clone() })
+    Some(QueuedCommand { source, ..queued.clone() })
 }
 
 /// Decides one command of a classic group. Returns false if it must wait for the entry in flight.
-pub(super) fn decide(view: &mut LeaderView, builder: &mut EntryBuilder, w: &QueuedCommand) -> bool {
-    let is_heartbeat =
-        matches!(&w.source, CommandSource::Request(Command::Classic(ClassicCommand::Heartbeat(_))));
+pub(super) fn decide(
+    view: &mut LeaderView,
+    builder: &mut EntryBuilder,
+    queued: &QueuedCommand,
+) -> bool {
+    let is_heartbeat = matches!(
+        &queued.source,
+        CommandSource::Request(Command::Classic(ClassicCommand::Heartbeat(_)))
+    );
     if view.leader.in_flight.is_some() && !is_heartbeat {
         return false;
     }
-    let group = builder.group(view.state, &w.group);
+    let group = builder.group(view.state, &queued.group);
     if let Some(reason) = group.as_ref().and_then(|g| g.quarantined.clone()) {
-        reply(view.out, w.ticket, Err(GroupError::Quarantined { reason }));
+        reply(view.out, queued.ticket, Err(GroupError::Quarantined { reason }));
         return true;
     }
-    let refusal = builder.refusal(view.state, view.limits, w, group.as_deref());
-    if let Some(error) = refusal.or_else(|| check_growth(view, builder, w, group.as_deref()).err())
+    let refusal = builder.refusal(view.state, view.limits, queued, group.as_deref());
+    if let Some(error) =
+        refusal.or_else(|| check_growth(view, builder, queued, group.as_deref()).err())
     {
-        reply(view.out, w.ticket, Err(error));
+        reply(view.out, queued.ticket, Err(error));
         return true;
     }
     // The group became a classic one in this entry: the leader has no volatile state for it yet.
     let classic = group.as_deref().and_then(Group::as_classic);
-    if let Some(c) = classic.filter(|_| view.leader.group(&w.group).classic.is_none()) {
-        rebuild(view.leader, &w.group, c, view.limits, builder.now);
+    if let Some(c) = classic.filter(|_| view.leader.group(&queued.group).classic.is_none()) {
+        rebuild(view.leader, &queued.group, c, view.limits, builder.now);
     }
-    let mut volatile = take_volatile(view.leader, &w.group).unwrap_or_default();
-    let (draft, mut effects) = run_transition(view, builder, w, group.clone(), &mut volatile);
-    w.without_renewal(&mut effects);
+    let mut volatile = take_volatile(view.leader, &queued.group).unwrap_or_default();
+    let (draft, mut effects) = run_transition(view, builder, queued, group.clone(), &mut volatile);
+    queued.without_renewal(&mut effects);
     let FinishedDraft { group: after, records, last_token, growth } = match draft {
         Ok(draft) => draft,
         Err(why) => {
-            let waiting = waiting_tickets(w, &volatile, effects);
+            let waiting = waiting_tickets(queued, &volatile, effects);
             tell_to_retry(view.out, waiting);
-            refuse_broken(view, builder, w, group.as_ref(), why);
+            refuse_broken(view, builder, queued, group.as_ref(), why);
             if let Some(c) = classic {
-                rebuild(view.leader, &w.group, c, view.limits, builder.now);
+                rebuild(view.leader, &queued.group, c, view.limits, builder.now);
             }
             return true;
         }
     };
     if after.as_deref().is_some_and(Group::is_classic) {
-        view.leader.group_mut(&w.group).classic = Some(volatile);
+        view.leader.group_mut(&queued.group).classic = Some(volatile);
     }
     if !records.is_empty() {
-        view.leader.group_mut(&w.group).refused = 0;
+        view.leader.group_mut(&queued.group).refused = 0;
         builder.last_token = last_token;
-        builder.spend(&w.group, growth);
-        builder.add_records(view.state, &w.group, records);
-        builder.drafts.insert(w.group.clone(), after.clone());
+        builder.spend(&queued.group, growth);
+        builder.add_records(view.state, &queued.group, records);
+        builder.drafts.insert(queued.group.clone(), after.clone());
     }
-    apply_effects(view, builder, w, after.as_deref(), effects);
+    apply_effects(view, builder, queued, after.as_deref(), effects);
     true
 }
 
@@ -107,40 +117,43 @@ pub(super) fn decide(view: &mut LeaderView, builder: &mut EntryBuilder, w: &Queu
 fn check_growth(
     view: &LeaderView,
     builder: &EntryBuilder,
-    w: &QueuedCommand,
+    queued: &QueuedCommand,
     group: Option<&Group>,
 ) -> Result<(), GroupError> {
-    let CommandSource::Request(Command::Classic(command)) = &w.source else { return Ok(()) };
-    builder.room(view.state, view.leader, &w.group).check(footprint::classic_growth(group, command))
+    let CommandSource::Request(Command::Classic(command)) = &queued.source else { return Ok(()) };
+    builder
+        .room(view.state, view.leader, &queued.group)
+        .check(footprint::classic_growth(group, command))
 }
 
 /// Runs the transition on a draft of the group and checks the result.
 fn run_transition(
     view: &LeaderView,
     builder: &EntryBuilder,
-    w: &QueuedCommand,
+    queued: &QueuedCommand,
     group: Option<Arc<Group>>,
     volatile: &mut VolatileState,
 ) -> (Result<FinishedDraft, String>, Vec<Effect>) {
     let context = Context {
-        principal: w.principal.as_deref(),
+        principal: queued.principal.as_deref(),
         ..plain_context(view.metadata, view.limits, builder.now, builder.time_ms)
     };
     let mut draft = Draft::of(group, builder.last_token, &context);
-    draft.try_decide(|draft| dispatch(&mut Transition::new(&w.group, draft, volatile), w));
+    draft
+        .try_decide(|draft| dispatch(&mut Transition::new(&queued.group, draft, volatile), queued));
     let effects = std::mem::take(&mut draft.effects);
     (draft.finish().map_err(|v| v.to_string()).and_then(check_invariants), effects)
 }
 
-fn dispatch(t: &mut Transition, w: &QueuedCommand) {
-    match (&w.source, w.ticket) {
+fn dispatch(transition: &mut Transition, queued: &QueuedCommand) {
+    match (&queued.source, queued.ticket) {
         (CommandSource::Request(Command::Classic(command)), Some(ticket)) => {
-            classic::decide_request(t, ticket, command)
+            classic::decide_request(transition, ticket, command)
         }
         (CommandSource::Request(Command::Rebalance), Some(ticket)) => {
-            classic::decide_rebalance(t, ticket)
+            classic::decide_rebalance(transition, ticket)
         }
-        (CommandSource::Timer(timer), _) => classic::decide_timer(t, timer),
+        (CommandSource::Timer(timer), _) => classic::decide_timer(transition, timer),
         (CommandSource::Request(_) | CommandSource::JobOutput(_), _) => {}
     }
 }
@@ -148,7 +161,7 @@ fn dispatch(t: &mut Transition, w: &QueuedCommand) {
 /// The requests, other than the current one, that a failed transition would have answered or kept
 /// waiting.
 fn waiting_tickets(
-    w: &QueuedCommand,
+    queued: &QueuedCommand,
     volatile: &VolatileState,
     effects: Vec<Effect>,
 ) -> BTreeSet<Ticket> {
@@ -156,7 +169,7 @@ fn waiting_tickets(
         .into_iter()
         .filter_map(|e| if let Effect::Reply(ticket, _) = e { Some(ticket) } else { None });
     let waiting = answered.chain(volatile.pending_tickets());
-    waiting.filter(|ticket| w.ticket != Some(*ticket)).collect()
+    waiting.filter(|ticket| queued.ticket != Some(*ticket)).collect()
 }
 
 fn tell_to_retry(out: &mut VecDeque<Action>, tickets: impl IntoIterator<Item = Ticket>) {
@@ -166,68 +179,86 @@ fn tell_to_retry(out: &mut VecDeque<Action>, tickets: impl IntoIterator<Item = T
     }
 }
 
-fn take_volatile(l: &mut LeaderState, id: &GroupId) -> Option<Box<VolatileState>> {
-    l.groups.get_mut(id)?.classic.take()
+fn take_volatile(leader: &mut LeaderState, id: &GroupId) -> Option<Box<VolatileState>> {
+    leader.groups.get_mut(id)?.classic.take()
 }
 
 /// Creates the volatile state and starts all timers, as a new leader does.
-fn rebuild(l: &mut LeaderState, id: &GroupId, c: &ClassicGroup, limits: &Limits, now: Now) {
-    l.group_mut(id).classic = Some(Box::new(VolatileState::rebuild_from(c)));
-    restart_timers(l, id, c, limits, now);
+fn rebuild(
+    leader: &mut LeaderState,
+    id: &GroupId,
+    classic: &ClassicGroup,
+    limits: &Limits,
+    now: Now,
+) {
+    leader.group_mut(id).classic = Some(Box::new(VolatileState::rebuild_from(classic)));
+    restart_timers(leader, id, classic, limits, now);
 }
 
-fn restart_timers(l: &mut LeaderState, id: &GroupId, c: &ClassicGroup, limits: &Limits, now: Now) {
-    let Some(volatile) = &l.group(id).classic else { return };
-    for (t, after_ms) in volatile.timers(c, limits.classic.first_join_timeout_ms) {
-        l.timers.arm(id, t, now.mono_ms + after_ms);
+fn restart_timers(
+    leader: &mut LeaderState,
+    id: &GroupId,
+    classic: &ClassicGroup,
+    limits: &Limits,
+    now: Now,
+) {
+    let Some(volatile) = &leader.group(id).classic else { return };
+    for (t, after_ms) in volatile.timers(classic, limits.classic.first_join_timeout_ms) {
+        leader.timers.arm(id, t, now.mono_ms + after_ms);
     }
 }
 
 /// Starts all timers at full length, for a new leader or after a lapse of the lease. Requests that
 /// wait at this node continue to wait.
-pub(super) fn take_over(l: &mut LeaderState, id: &GroupId, g: &Group, limits: &Limits, now: Now) {
-    let Some(c) = g.as_classic() else { return };
-    if l.group(id).classic.is_some() {
-        restart_timers(l, id, c, limits, now)
+pub(super) fn take_over(
+    leader: &mut LeaderState,
+    id: &GroupId,
+    group: &Group,
+    limits: &Limits,
+    now: Now,
+) {
+    let Some(c) = group.as_classic() else { return };
+    if leader.group(id).classic.is_some() {
+        restart_timers(leader, id, c, limits, now)
     } else {
-        rebuild(l, id, c, limits, now)
+        rebuild(leader, id, c, limits, now)
     }
 }
 
 /// Creates the volatile state again that belongs to a lost batch.
 pub(super) fn restart_rejected(
-    l: &mut LeaderState,
+    leader: &mut LeaderState,
     out: &mut VecDeque<Action>,
     state: &ShardState,
     limits: &Limits,
     now: Now,
 ) {
-    for id in std::mem::take(&mut l.rejected) {
-        let Some(volatile) = take_volatile(l, &id) else { continue };
+    for id in std::mem::take(&mut leader.rejected) {
+        let Some(volatile) = take_volatile(leader, &id) else { continue };
         tell_to_retry(out, volatile.pending_tickets().collect::<Vec<_>>());
-        disarm(l, &id);
+        disarm(leader, &id);
         if let Some(c) = state.groups.get(&id).and_then(|g| g.as_classic()) {
-            rebuild(l, &id, c, limits, now);
+            rebuild(leader, &id, c, limits, now);
         }
     }
 }
 
 /// Stops the timers of the classic group.
-fn disarm(l: &mut LeaderState, id: &GroupId) {
-    l.timers.cancel_if(id, |t| t.is_of_classic_group() || *t == Timer::EndInitialDelay);
+fn disarm(leader: &mut LeaderState, id: &GroupId) {
+    leader.timers.cancel_if(id, |t| t.is_of_classic_group() || *t == Timer::EndInitialDelay);
 }
 
 /// The time limits for joining and syncing in a consumer group continue if the group is converted
 /// to a classic one and back, as in Kafka. A classic group removes no member for them, but cancels
 /// those that a member meets.
-fn outlives_conversion(t: &Timer) -> bool {
-    matches!(t, Timer::ExpireMemberJoin { .. } | Timer::ExpireMemberSync { .. })
+fn outlives_conversion(timer: &Timer) -> bool {
+    matches!(timer, Timer::ExpireMemberJoin { .. } | Timer::ExpireMemberSync { .. })
 }
 
 /// Follows an applied batch. A group that became a classic one gets its volatile state. If it is a
 /// consumer group now, waiting members must join again.
 pub(super) fn follow_batch(
-    l: &mut LeaderState,
+    leader: &mut LeaderState,
     out: &mut VecDeque<Action>,
     id: &GroupId,
     group: Option<&Group>,
@@ -235,14 +266,14 @@ pub(super) fn follow_batch(
     now: Now,
 ) {
     match group.and_then(|g| g.as_classic()) {
-        Some(c) if l.group(id).classic.is_none() => {
-            l.timers.cancel_if(id, |t| !outlives_conversion(t));
-            rebuild(l, id, c, limits, now);
+        Some(c) if leader.group(id).classic.is_none() => {
+            leader.timers.cancel_if(id, |t| !outlives_conversion(t));
+            rebuild(leader, id, c, limits, now);
         }
-        Some(c) => l.group_mut(id).retain_members(|member| c.members.contains_key(member)),
+        Some(c) => leader.group_mut(id).retain_members(|member| c.members.contains_key(member)),
         None => {
-            let Some(volatile) = take_volatile(l, id) else { return };
-            disarm(l, id);
+            let Some(volatile) = take_volatile(leader, id) else { return };
+            disarm(leader, id);
             let code = if group.is_some() {
                 ClassicCode::RebalanceInProgress
             } else {

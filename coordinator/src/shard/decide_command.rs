@@ -50,9 +50,14 @@ struct Attempt<'a> {
 impl Attempt<'_> {
     /// Renews the session of the member, if it has sent an accepted heartbeat. A long poll that is
     /// decided again does not renew it: the member may have gone silent since.
-    fn renew_session(&self, view: &mut LeaderView, g: Option<&Group>, response: Option<&Response>) {
+    fn renew_session(
+        &self,
+        view: &mut LeaderView,
+        group: Option<&Group>,
+        response: Option<&Response>,
+    ) {
         if !self.command.is_repeated || self.continues {
-            renew_session(view.leader, &self.command.group, self.arrived, g, response);
+            renew_session(view.leader, &self.command.group, self.arrived, group, response);
         }
     }
 }
@@ -89,66 +94,66 @@ struct Decision {
 pub(super) fn decide_command(
     view: &mut LeaderView,
     builder: &mut EntryBuilder,
-    w: &Arc<QueuedCommand>,
+    queued: &Arc<QueuedCommand>,
 ) -> bool {
-    if let Some(decided) = respond_in_job(view, builder, w) {
+    if let Some(decided) = respond_in_job(view, builder, queued) {
         return decided;
     }
-    let group = builder.group_ref(view.state, &w.group);
-    let commit = classic::generation_commit(w, group);
-    if commit.is_some() || classic::is_classic_command(&w.source, group) {
+    let group = builder.group_ref(view.state, &queued.group);
+    let commit = classic::generation_commit(queued, group);
+    if commit.is_some() || classic::is_classic_command(&queued.source, group) {
         // A classic transition changes the leader's volatile state at once. So no command before it
         // may be decided again, and it waits if a draft is still to be checked.
-        return !builder.is_unchecked(&w.group)
-            && classic::decide(view, builder, commit.as_ref().unwrap_or(w));
+        return !builder.is_unchecked(&queued.group)
+            && classic::decide(view, builder, commit.as_ref().unwrap_or(queued));
     }
-    if is_cleared(view.leader, w, group, builder.now) {
+    if is_cleared(view.leader, queued, group, builder.now) {
         return true;
     }
-    if let Some(error) = builder.refusal(view.state, view.limits, w, group) {
-        reply(view.out, w.ticket, Err(error));
+    if let Some(error) = builder.refusal(view.state, view.limits, queued, group) {
+        reply(view.out, queued.ticket, Err(error));
         return true;
     }
     let assignment_interval_ms = group.map_or(0, Group::assignment_interval_ms);
     let recorded_revision = group.map_or(0, |g| g.metadata_revision);
-    let saved = SavedValues::of(view.leader, &w.group);
-    let burst = view.leader.group(&w.group).burst;
+    let saved = SavedValues::of(view.leader, &queued.group);
+    let burst = view.leader.group(&queued.group).burst;
     let next_assignment = group.map_or(0, |g| burst.next_target(g, saved.assigned_at, view.limits));
     // Taking the draft out of the builder avoids a copy when it is changed.
-    let check_later = builder.may_check_later(&w.group);
-    let draft = if check_later { builder.drafts.remove(&w.group) } else { None };
-    let continues = view.leader.continues(w);
+    let check_later = builder.may_check_later(&queued.group);
+    let draft = if check_later { builder.drafts.remove(&queued.group) } else { None };
+    let continues = view.leader.continues(queued);
     let attempt = Attempt {
-        command: w,
+        command: queued,
         saved,
         continues,
-        arrived: if continues { builder.now.mono_ms } else { w.arrived },
+        arrived: if continues { builder.now.mono_ms } else { queued.arrived },
         check_later,
         reuses_draft: draft.is_some(),
         assignment_interval_ms,
         next_assignment,
         recorded_revision,
     };
-    let slot = draft.unwrap_or_else(|| builder.group(view.state, &w.group));
+    let slot = draft.unwrap_or_else(|| builder.group(view.state, &queued.group));
     let outcome = decide_on_draft(view, builder, &attempt, slot);
-    end_target_job(view.leader, w, &outcome);
+    end_target_job(view.leader, queued, &outcome);
     match outcome {
         Outcome::MustWait => return false,
         Outcome::MetadataIsOld => {
             if attempt.reuses_draft {
-                builder.rebuild_draft(view.state, &w.group);
+                builder.rebuild_draft(view.state, &queued.group);
             }
             let (have, need) = (view.metadata.revision, recorded_revision);
-            reply(view.out, w.ticket, Err(GroupError::Loading { have, need }));
+            reply(view.out, queued.ticket, Err(GroupError::Loading { have, need }));
         }
         Outcome::Refused { error, effects, wrote, group } => {
             if attempt.reuses_draft && wrote {
-                builder.rebuild_draft(view.state, &w.group);
+                builder.rebuild_draft(view.state, &queued.group);
             } else if attempt.reuses_draft {
-                builder.drafts.insert(w.group.clone(), group);
+                builder.drafts.insert(queued.group.clone(), group);
             }
-            let group = builder.group(view.state, &w.group);
-            apply_effects(view, builder, w, group.as_deref(), effects);
+            let group = builder.group(view.state, &queued.group);
+            apply_effects(view, builder, queued, group.as_deref(), effects);
             refuse_after_batch(view, builder, &attempt, error);
         }
         Outcome::Decided(decision) => apply_decision(view, builder, &attempt, *decision),
@@ -157,10 +162,10 @@ pub(super) fn decide_command(
 }
 
 /// The job that has computed a target ends when the target is decided.
-fn end_target_job(leader: &mut LeaderState, w: &QueuedCommand, outcome: &Outcome) {
-    let is_target = matches!(w.source, CommandSource::JobOutput(JobOutput::Target { .. }));
+fn end_target_job(leader: &mut LeaderState, queued: &QueuedCommand, outcome: &Outcome) {
+    let is_target = matches!(queued.source, CommandSource::JobOutput(JobOutput::Target { .. }));
     if is_target && !matches!(outcome, Outcome::MustWait) {
-        leader.group_mut(&w.group).jobs.remove(&JobKind::Assign);
+        leader.group_mut(&queued.group).jobs.remove(&JobKind::Assign);
     }
 }
 
@@ -169,16 +174,16 @@ fn end_target_job(leader: &mut LeaderState, w: &QueuedCommand, outcome: &Outcome
 fn respond_in_job(
     view: &mut LeaderView,
     builder: &EntryBuilder,
-    w: &QueuedCommand,
+    queued: &QueuedCommand,
 ) -> Option<bool> {
-    let CommandSource::Request(command) = &w.source else { return None };
-    let (ticket, state) = (w.ticket?, view.state);
-    let g = state.groups.get(&w.group)?;
+    let CommandSource::Request(command) = &queued.source else { return None };
+    let (ticket, state) = (queued.ticket?, view.state);
+    let group = state.groups.get(&queued.group)?;
     let is_long = match command {
-        Command::Describe => g.size() >= view.limits.offload_from,
+        Command::Describe => group.size() >= view.limits.offload_from,
         Command::FetchOffsets { partition: None, .. } => {
-            g.offsets.len() >= view.limits.offload_from
-                && !decide::has_external_offsets(view.limits, g)
+            group.offsets.len() >= view.limits.offload_from
+                && !decide::has_external_offsets(view.limits, group)
         }
         Command::Plan(_) | Command::Load { .. } => true,
         _ => false,
@@ -187,63 +192,63 @@ fn respond_in_job(
         return None;
     }
     // The response shows what is committed.
-    if builder.batches.contains_key(&w.group) {
+    if builder.batches.contains_key(&queued.group) {
         return Some(false);
     }
     let task = match command {
         Command::Plan(changes) => Task::Plan {
-            group: g.clone(),
+            group: group.clone(),
             default_assignor: view.limits.default_assignor().into(),
             changes: changes.clone(),
             image: view.metadata.clone(),
             partitions_max: GROUP_PARTITIONS_MAX.min(builder.budget.limit / PARTITION_BYTES),
-            measurements: view.measurements(&w.group, builder.now),
+            measurements: view.measurements(&queued.group, builder.now),
         },
         Command::Load { per_member, key } => Task::Load {
-            group: g.clone(),
+            group: group.clone(),
             default_assignor: view.limits.default_assignor().into(),
             image: view.metadata.clone(),
-            measurements: view.measurements(&w.group, builder.now),
+            measurements: view.measurements(&queued.group, builder.now),
             per_member: *per_member,
             key: key.clone(),
         },
         Command::FetchOffsets { topic, .. } => {
-            Task::Offsets { group: g.clone(), topic: topic.clone() }
+            Task::Offsets { group: group.clone(), topic: topic.clone() }
         }
-        _ => view.description(&w.group, g, builder.now),
+        _ => view.description(&queued.group, group, builder.now),
     };
-    view.respond_in_job(ticket, &w.group, task);
+    view.respond_in_job(ticket, &queued.group, task);
     Some(true)
 }
 
 fn decide_on_draft(
     view: &mut LeaderView,
     builder: &EntryBuilder,
-    a: &Attempt,
+    attempt: &Attempt,
     slot: Option<Arc<Group>>,
 ) -> Outcome {
-    let (id, now_ms, image) = (&a.command.group, builder.now.mono_ms, view.metadata);
+    let (id, now_ms, image) = (&attempt.command.group, builder.now.mono_ms, view.metadata);
     let (room, l) = (builder.room(view.state, view.leader, id), &*view.leader);
     let known = l.group(id);
     let is_running = |kind| known.jobs.get(&kind).is_some_and(|job| now_ms < job.lost_at());
     let context = Context {
         metadata: image,
         limits: view.limits,
-        principal: a.command.principal.as_deref(),
+        principal: attempt.command.principal.as_deref(),
         wall_us: builder.now.wall_us,
         time_ms: builder.time_ms,
-        may_assign: now_ms >= a.next_assignment
+        may_assign: now_ms >= attempt.next_assignment
             || matches!(
-                a.command.source,
+                attempt.command.source,
                 CommandSource::Request(Command::Rebalance | Command::Resume | Command::Drain(_))
             ),
-        metadata_checked: a.saved.checked_revision == Some(image.revision),
+        metadata_checked: attempt.saved.checked_revision == Some(image.revision),
         now_ms,
         regexes_at: known.regexes_at,
         resolving: is_running(JobKind::Resolve),
         assigning: is_running(JobKind::Assign),
-        step_max: step_max(&a.command.source, view.limits),
-        continues: a.continues,
+        step_max: step_max(&attempt.command.source, view.limits),
+        continues: attempt.continues,
         timing: &l.timing(id, now_ms),
         streams: known.streams.as_deref(),
         load: known.load.as_ref().map(|memory| &memory.measured),
@@ -252,15 +257,15 @@ fn decide_on_draft(
         withheld: known.withheld,
     };
     let mut draft = Draft::of(slot, builder.last_token, &context);
-    let result = draft.try_decide(|draft| decide_source(draft, id, &a.command.source));
-    let has_old_metadata = image.revision < a.recorded_revision;
+    let result = draft.try_decide(|draft| decide_source(draft, id, &attempt.command.source));
+    let has_old_metadata = image.revision < attempt.recorded_revision;
     if has_old_metadata && matches!(result, Some(Ok(_))) && draft.records.iter().any(needs_metadata)
     {
         return Outcome::MetadataIsOld;
     }
     let jobs = requested_jobs(&mut draft, image);
     let mut effects = std::mem::take(&mut draft.effects);
-    a.command.without_renewal(&mut effects);
+    attempt.command.without_renewal(&mut effects);
     let has_records = draft.is_changed();
     if let Some(Err(error)) = result {
         let group = draft.finish().ok().and_then(|d| d.group);
@@ -339,35 +344,47 @@ fn requested_jobs(draft: &mut Draft, image: &Arc<Metadata>) -> Vec<Task> {
 
 /// Applies what an accepted command decided: to the leader's own state at once, to the group
 /// through the entry.
-fn apply_decision(view: &mut LeaderView, builder: &mut EntryBuilder, a: &Attempt, d: Decision) {
-    let (w, now_ms) = (a.command, builder.now.mono_ms);
-    for task in d.jobs {
+fn apply_decision(
+    view: &mut LeaderView,
+    builder: &mut EntryBuilder,
+    attempt: &Attempt,
+    decision: Decision,
+) {
+    let (w, now_ms) = (attempt.command, builder.now.mono_ms);
+    for task in decision.jobs {
         view.start_job(&w.group, task, now_ms);
     }
-    if d.assignor_failed {
+    if decision.assignor_failed {
         view.stats.failed_assignments += 1;
         view.leader.group_mut(&w.group).assigned_at = Some(now_ms);
     }
-    if w.source.compares_metadata() && !a.continues {
+    if w.source.compares_metadata() && !attempt.continues {
         view.leader.group_mut(&w.group).checked_revision = Some(view.metadata.revision);
     }
-    if !d.has_records {
-        let group = d.draft.ok().and_then(|draft| draft.group);
-        return respond_without_records(view, builder, a, group, d.response, d.effects);
+    if !decision.has_records {
+        let group = decision.draft.ok().and_then(|draft| draft.group);
+        return respond_without_records(
+            view,
+            builder,
+            attempt,
+            group,
+            decision.response,
+            decision.effects,
+        );
     }
-    let draft = d.draft.map_err(|violation| violation.to_string());
-    let outcome = (d.response, d.effects, d.unfinished);
-    if a.check_later {
+    let draft = decision.draft.map_err(|violation| violation.to_string());
+    let outcome = (decision.response, decision.effects, decision.unfinished);
+    if attempt.check_later {
         match draft {
-            Ok(draft) => add_to_entry(view, builder, a, draft, outcome),
-            Err(_) => builder.mark_broken(w, a.saved),
+            Ok(draft) => add_to_entry(view, builder, attempt, draft, outcome),
+            Err(_) => builder.mark_broken(w, attempt.saved),
         }
         return;
     }
     match draft.and_then(check_invariants) {
         Ok(draft) => {
             view.leader.group_mut(&w.group).refused = 0;
-            add_to_entry(view, builder, a, draft, outcome);
+            add_to_entry(view, builder, attempt, draft, outcome);
         }
         Err(why) => refuse_broken(view, builder, w, view.state.groups.get(&w.group), why),
     }
@@ -376,14 +393,14 @@ fn apply_decision(view: &mut LeaderView, builder: &mut EntryBuilder, a: &Attempt
 fn add_to_entry(
     view: &mut LeaderView,
     builder: &mut EntryBuilder,
-    a: &Attempt,
+    attempt: &Attempt,
     draft: FinishedDraft,
     (response, effects, unfinished): (Option<Response>, Vec<Effect>, bool),
 ) {
-    let (w, now_ms) = (a.command, builder.now.mono_ms);
+    let (w, now_ms) = (attempt.command, builder.now.mono_ms);
     let FinishedDraft { group, records, last_token, growth } = draft;
     builder.spend(&w.group, growth);
-    builder.remember(w, a.saved);
+    builder.remember(w, attempt.saved);
     builder.last_token = last_token;
     if records.iter().any(Record::is_target) {
         view.leader.group_mut(&w.group).assigned_at = Some(now_ms);
@@ -392,8 +409,8 @@ fn add_to_entry(
         builder.blocked.insert(w.group.clone());
     }
     builder.add_records(view.state, &w.group, records);
-    arm_assign(view.leader, &w.group, group.as_deref(), now_ms + a.assignment_interval_ms);
-    a.renew_session(view, group.as_deref(), response.as_ref());
+    arm_assign(view.leader, &w.group, group.as_deref(), now_ms + attempt.assignment_interval_ms);
+    attempt.renew_session(view, group.as_deref(), response.as_ref());
     apply_effects(view, builder, w, group.as_deref(), effects);
     if unfinished {
         builder.unfinished.push_back(Arc::clone(w));
@@ -408,18 +425,18 @@ fn add_to_entry(
 fn respond_without_records(
     view: &mut LeaderView,
     builder: &mut EntryBuilder,
-    a: &Attempt,
+    attempt: &Attempt,
     group: Option<Arc<Group>>,
     response: Option<Response>,
     effects: Vec<Effect>,
 ) {
-    let w = a.command;
+    let w = attempt.command;
     apply_effects(view, builder, w, group.as_deref(), effects);
     if let Some(response) = response.filter(|_| w.ticket.is_some()) {
-        a.renew_session(view, group.as_deref(), Some(&response));
+        attempt.renew_session(view, group.as_deref(), Some(&response));
         if let Some(pending) = pending_response(w, group.as_deref(), view.limits, Ok(response)) {
             if builder.batches.contains_key(&w.group) {
-                builder.remember(w, a.saved);
+                builder.remember(w, attempt.saved);
                 builder.replies.push(pending);
             } else {
                 respond_or_wait(view.leader, view.out, pending);
@@ -427,9 +444,9 @@ fn respond_without_records(
         }
     }
     // Not in the past: a deadline in the past means that the driver was late, and moves all timers.
-    let at = a.next_assignment.max(builder.now.mono_ms);
+    let at = attempt.next_assignment.max(builder.now.mono_ms);
     arm_assign(view.leader, &w.group, group.as_deref(), at);
-    if a.reuses_draft {
+    if attempt.reuses_draft {
         builder.drafts.insert(w.group.clone(), group);
     }
 }
@@ -439,23 +456,23 @@ fn respond_without_records(
 fn refuse_after_batch(
     view: &mut LeaderView,
     builder: &mut EntryBuilder,
-    a: &Attempt,
+    attempt: &Attempt,
     error: GroupError,
 ) {
-    let w = a.command;
+    let w = attempt.command;
     if !builder.batches.contains_key(&w.group) {
         return reply(view.out, w.ticket, Err(error));
     }
     if let Some(pending) = pending_response(w, None, view.limits, Err(error)) {
-        builder.remember(w, a.saved);
+        builder.remember(w, attempt.saved);
         builder.replies.push(pending);
     }
 }
 
 /// Whether further commands of the group must wait until this record is applied. Only then does the
 /// leader drop the jobs, timers and other volatile state of a deleted or converted group.
-fn ends_batch(r: &Record) -> bool {
-    let Record::Classic(c) = r else { return matches!(r, Record::Deleted) };
+fn ends_batch(record: &Record) -> bool {
+    let Record::Classic(c) = record else { return matches!(record, Record::Deleted) };
     matches!(
         **c,
         ClassicRecord::Closed | ClassicRecord::Upgraded { .. } | ClassicRecord::Downgraded(_)
@@ -466,24 +483,24 @@ fn ends_batch(r: &Record) -> bool {
 ///
 /// `behind` is one member that had not. It is checked first, so that a large group
 /// is not searched after every change.
-fn all_reached_target(behind: &mut Option<MemberId>, g: &Group) -> bool {
-    if g.rebalancing_since.is_none() || g.epoch != g.target_epoch {
+fn all_reached_target(behind: &mut Option<MemberId>, group: &Group) -> bool {
+    if group.rebalancing_since.is_none() || group.epoch != group.target_epoch {
         return false;
     }
-    let is_behind = |m: &Member| !m.has_reached(g.target_epoch);
+    let is_behind = |m: &Member| !m.has_reached(group.target_epoch);
     // The search starts at the last known member, because most members before it have reached the
     // target.
     let from = behind.take().unwrap_or_default();
-    let before = g.members.iter().take_while(|(m, _)| **m < from);
-    let mut members = g.members.iter_from(&from).chain(before);
+    let before = group.members.iter().take_while(|(m, _)| **m < from);
+    let mut members = group.members.iter_from(&from).chain(before);
     *behind = members.find(|(_, m)| is_behind(m)).map(|(id, _)| id.clone());
     behind.is_none()
 }
 
 /// Whether the record depends on topics or settings.
-fn needs_metadata(r: &Record) -> bool {
+fn needs_metadata(record: &Record) -> bool {
     matches!(
-        r,
+        record,
         Record::Joined(_)
             | Record::Replaced(_)
             | Record::Regex { resolved: Some(_), .. }

@@ -96,28 +96,29 @@ fn mark_unfinished<'a>(
 fn decide_if_possible(
     view: &mut LeaderView,
     builder: &mut EntryBuilder,
-    w: &Arc<QueuedCommand>,
+    queued: &Arc<QueuedCommand>,
 ) -> bool {
     // An outdated expiry is dropped even if its group must wait, because it could look valid again
     // in a later pass (`safety.md` 19).
-    if view.leader.timer_was_renewed(w) || builder.timer_was_cancelled(w) {
+    if view.leader.timer_was_renewed(queued) || builder.timer_was_cancelled(queued) {
         return true;
     }
-    let is_late = || w.budget_ms.is_some_and(|b| builder.now.mono_ms > w.arrived + b);
-    if w.ticket.is_some() && !view.leader.continues(w) && is_late() {
+    let is_late = || queued.budget_ms.is_some_and(|b| builder.now.mono_ms > queued.arrived + b);
+    if queued.ticket.is_some() && !view.leader.continues(queued) && is_late() {
         let reason =
             "the request was decided later than its timeout_ms: nothing was changed".into();
-        reply(view.out, w.ticket, Err(GroupError::Unavailable { reason }));
+        reply(view.out, queued.ticket, Err(GroupError::Unavailable { reason }));
         return true;
     }
-    if builder.waits_for_unfinished(w) {
+    if builder.waits_for_unfinished(queued) {
         return false;
     }
     // A group has at most one batch in flight. Every command for it waits, even a heartbeat that
     // changes nothing (`safety.md` 1).
-    let blocked = builder.blocked.contains(&w.group) || view.leader.is_in_flight(&w.group);
-    if blocked || builder.is_full(view.limits) || !decide_command(view, builder, w) {
-        builder.blocked.insert(w.group.clone());
+    let blocked =
+        builder.blocked.contains(&queued.group) || view.leader.is_in_flight(&queued.group);
+    if blocked || builder.is_full(view.limits) || !decide_command(view, builder, queued) {
+        builder.blocked.insert(queued.group.clone());
         return false;
     }
     true

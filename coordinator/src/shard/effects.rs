@@ -16,23 +16,23 @@ use crate::{
 use std::sync::Arc;
 
 /// Timers start at once. Responses wait for the group's batch in this entry, if there is one,
-/// because they reveal what it writes. `g` is the group after the decision.
+/// because they reveal what it writes. `group` is the group after the decision.
 ///
 /// Refused requests have effects too: a member that is asked to join again is refused, but its
 /// session continues.
 pub(super) fn apply_effects(
     view: &mut LeaderView,
     builder: &mut EntryBuilder,
-    w: &QueuedCommand,
-    g: Option<&Group>,
+    queued: &QueuedCommand,
+    group: Option<&Group>,
     effects: Vec<Effect>,
 ) {
-    let id = &w.group;
+    let id = &queued.group;
     for effect in effects {
         match effect {
             Effect::Reply(ticket, result) => {
-                let until = long_poll_until(w, g, view.limits, &result);
-                let long_poll = until.map(|until| (Arc::new(w.clone()), until));
+                let until = long_poll_until(queued, group, view.limits, &result);
+                let long_poll = until.map(|until| (Arc::new(queued.clone()), until));
                 let pending = PendingResponse { ticket, group: id.clone(), long_poll, result };
                 if builder.batches.contains_key(id) {
                     builder.replies.push(pending);
@@ -51,14 +51,14 @@ pub(super) fn apply_effects(
                 builder.cancelled.insert((id.clone(), timer));
             }
             Effect::RenewSession(member) => {
-                if let Some(m) = g.and_then(|g| g.members.get(&member)) {
+                if let Some(m) = group.and_then(|g| g.members.get(&member)) {
                     let timer = Timer::ExpireSession { member };
                     arm(view.leader, builder, id, timer, m.session_enforced_ms);
                 }
             }
             Effect::RememberStreams(memory) => view.leader.group_mut(id).streams = Some(memory),
-            Effect::NoteHealth(HealthChange::Joined(m)) if !g.is_some_and(|g| g.has_member(&m)) => {
-            }
+            Effect::NoteHealth(HealthChange::Joined(m))
+                if !group.is_some_and(|g| g.has_member(&m)) => {}
             Effect::NoteHealth(change) => view
                 .leader
                 .group_mut(id)
@@ -75,19 +75,25 @@ pub(super) fn apply_effects(
     }
 }
 
-fn arm(l: &mut LeaderState, builder: &mut EntryBuilder, id: &GroupId, timer: Timer, ms: Millis) {
+fn arm(
+    leader: &mut LeaderState,
+    builder: &mut EntryBuilder,
+    id: &GroupId,
+    timer: Timer,
+    ms: Millis,
+) {
     let at = builder.now.mono_ms + ms;
-    l.timers.arm(id, timer.clone(), at);
+    leader.timers.arm(id, timer.clone(), at);
     if builder.batches.contains_key(id) {
         builder.armed.push(ArmedTimer { group: id.clone(), timer, at });
     }
 }
 
 /// Restarts the timers that an applied entry has started: its members learn of them only now.
-pub(super) fn restart_armed_timers(l: &mut LeaderState, now: Now) {
-    for (ArmedTimer { group, timer, at }, decided_at) in std::mem::take(&mut l.armed) {
-        if l.timers.deadline(&group, &timer) == Some(at) {
-            l.timers.arm(&group, timer, at + now.mono_ms.saturating_sub(decided_at));
+pub(super) fn restart_armed_timers(leader: &mut LeaderState, now: Now) {
+    for (ArmedTimer { group, timer, at }, decided_at) in std::mem::take(&mut leader.armed) {
+        if leader.timers.deadline(&group, &timer) == Some(at) {
+            leader.timers.arm(&group, timer, at + now.mono_ms.saturating_sub(decided_at));
         }
     }
 }

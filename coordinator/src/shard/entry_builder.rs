@@ -129,9 +129,9 @@ impl EntryBuilder {
         !self.check_each_command && (self.is_unchecked(id) || !self.batches.contains_key(id))
     }
     /// Whether the command is the expiry of a timer that an earlier command has cancelled.
-    pub(super) fn timer_was_cancelled(&self, w: &QueuedCommand) -> bool {
-        let CommandSource::Timer(timer) = &w.source else { return false };
-        self.cancelled.contains(&(w.group.clone(), timer.clone()))
+    pub(super) fn timer_was_cancelled(&self, queued: &QueuedCommand) -> bool {
+        let CommandSource::Timer(timer) = &queued.source else { return false };
+        self.cancelled.contains(&(queued.group.clone(), timer.clone()))
     }
     /// Whether the command must wait for an unfinished one. Others may be decided between its steps,
     /// but not a request of the same member: what the first one reports would be outdated.
@@ -139,14 +139,14 @@ impl EntryBuilder {
     /// Once a request waits, so do the expiries behind it, because it may restart or cancel their
     /// timers (`safety.md` 19). A member's rebalance timeout also waits for its unfinished request,
     /// whose remaining steps may confirm the revocation.
-    pub(super) fn waits_for_unfinished(&mut self, w: &QueuedCommand) -> bool {
+    pub(super) fn waits_for_unfinished(&mut self, queued: &QueuedCommand) -> bool {
         let mut senders = self.unfinished.iter().filter_map(|first| match &first.source {
-            CommandSource::Request(c) if first.group == w.group => Some(reporting_member(c)),
+            CommandSource::Request(c) if first.group == queued.group => Some(reporting_member(c)),
             _ => None,
         });
-        let later = match &w.source {
+        let later = match &queued.source {
             CommandSource::Request(later) => later,
-            CommandSource::Timer(_) if self.held_back.contains(&w.group) => return true,
+            CommandSource::Timer(_) if self.held_back.contains(&queued.group) => return true,
             CommandSource::Timer(Timer::ExpireRebalance { member, .. }) => {
                 return senders.any(|sender| sender == Some(member));
             }
@@ -157,26 +157,26 @@ impl EntryBuilder {
             None => matches!(later, Command::Classic(_)),
         });
         if waits {
-            self.held_back.insert(w.group.clone());
+            self.held_back.insert(queued.group.clone());
         }
         waits
     }
     /// Remembers a command that must be decided again if the draft breaks an invariant.
-    pub(super) fn remember(&mut self, w: &Arc<QueuedCommand>, saved: SavedValues) {
-        if self.may_check_later(&w.group) {
+    pub(super) fn remember(&mut self, queued: &Arc<QueuedCommand>, saved: SavedValues) {
+        if self.may_check_later(&queued.group) {
             let new = || Unchecked { commands: Vec::new(), broken: false, saved };
-            let u = self.unchecked.entry(w.group.clone()).or_insert_with(new);
-            u.commands.push(Arc::clone(w));
+            let u = self.unchecked.entry(queued.group.clone()).or_insert_with(new);
+            u.commands.push(Arc::clone(queued));
         }
     }
     /// A record of this command, or of an earlier one, contradicts the draft. The check of the
     /// draft finds out which.
-    pub(super) fn mark_broken(&mut self, w: &Arc<QueuedCommand>, saved: SavedValues) {
-        self.remember(w, saved);
-        if let Some(u) = self.unchecked.get_mut(&w.group) {
+    pub(super) fn mark_broken(&mut self, queued: &Arc<QueuedCommand>, saved: SavedValues) {
+        self.remember(queued, saved);
+        if let Some(u) = self.unchecked.get_mut(&queued.group) {
             u.broken = true;
         }
-        self.blocked.insert(w.group.clone());
+        self.blocked.insert(queued.group.clone());
     }
     /// The groups whose drafts must be checked, with the commands that changed them.
     pub(super) fn take_unchecked(&mut self) -> BTreeMap<GroupId, Unchecked> {
@@ -220,15 +220,15 @@ impl EntryBuilder {
         &self,
         state: &ShardState,
         limits: &Limits,
-        w: &QueuedCommand,
+        queued: &QueuedCommand,
         group: Option<&Group>,
     ) -> Option<GroupError> {
         match group {
-            None if w.source.creates_group() && self.group_limit_reached(state, limits) => {
+            None if queued.source.creates_group() && self.group_limit_reached(state, limits) => {
                 let max = limits.groups_max as u64;
                 Some(GroupError::LimitReached { limit: "groups".into(), max })
             }
-            Some(g) if w.source.is_kafka_join() => decide::check_kafka_join(limits, g).err(),
+            Some(g) if queued.source.is_kafka_join() => decide::check_kafka_join(limits, g).err(),
             _ => None,
         }
     }
@@ -307,25 +307,25 @@ const REFUSED_MAX: u32 = 3;
 pub(super) fn refuse_broken(
     view: &mut LeaderView,
     builder: &mut EntryBuilder,
-    w: &QueuedCommand,
+    queued: &QueuedCommand,
     group: Option<&Arc<Group>>,
     why: String,
 ) {
     view.stats.refused_batches += 1;
-    let times = &mut view.leader.group_mut(&w.group).refused;
+    let times = &mut view.leader.group_mut(&queued.group).refused;
     *times += 1;
-    let quarantine = *times >= REFUSED_MAX && !builder.batches.contains_key(&w.group);
+    let quarantine = *times >= REFUSED_MAX && !builder.batches.contains_key(&queued.group);
     if let (true, Some(g)) = (quarantine, group) {
         let records = vec![Record::Quarantined { reason: why.clone() }];
-        let batch = Batch { group: w.group.clone(), base_revision: g.revision, records };
-        builder.batches.insert(w.group.clone(), batch);
-        builder.blocked.insert(w.group.clone());
-    } else if let CommandSource::Timer(t) = &w.source {
+        let batch = Batch { group: queued.group.clone(), base_revision: g.revision, records };
+        builder.batches.insert(queued.group.clone(), batch);
+        builder.blocked.insert(queued.group.clone());
+    } else if let CommandSource::Timer(t) = &queued.source {
         // Try the timer's command again later.
-        view.leader.timers.arm(&w.group, t.clone(), builder.now.mono_ms + 1_000);
+        view.leader.timers.arm(&queued.group, t.clone(), builder.now.mono_ms + 1_000);
     }
     let reason = format!("the change was refused because it would break an invariant ({why})");
-    reply(view.out, w.ticket, Err(GroupError::Unavailable { reason }));
+    reply(view.out, queued.ticket, Err(GroupError::Unavailable { reason }));
 }
 
 /// The size of records in units of an average record, which has about 200 bytes. Metadata and

@@ -27,13 +27,13 @@ impl Shard {
     pub fn try_fast_heartbeat(&mut self, request: &Request, now: Now) -> Option<Response> {
         let Request { group, command, min_meta_revision, .. } = request;
         let member = command.heartbeat_member()?;
-        let l = self.leader_state.as_mut()?;
-        let now = l.advance_clock(now);
-        if must_queue(l, group) || self.metadata.revision < *min_meta_revision {
+        let leader = self.leader_state.as_mut()?;
+        let now = leader.advance_clock(now);
+        if must_queue(leader, group) || self.metadata.revision < *min_meta_revision {
             return None;
         }
         // The comparison with the metadata searches all members. It is due once for each revision.
-        let known = l.group(group);
+        let known = leader.group(group);
         let metadata_checked = known.checked_revision == Some(self.metadata.revision);
         if matches!(command, Command::ConsumerGroupHeartbeat(_)) && !metadata_checked {
             return None;
@@ -51,7 +51,7 @@ impl Shard {
         let context = Context {
             metadata_checked,
             withheld: known.withheld,
-            ..plain_context(&self.metadata, &self.limits, now, l.shard_time(now))
+            ..plain_context(&self.metadata, &self.limits, now, leader.shard_time(now))
         };
         let mut draft = Draft::of(Some(g.clone()), self.state.last_token, &context);
         let response = decide::decide_request(&mut draft, group, command).ok()?;
@@ -64,10 +64,10 @@ impl Shard {
             return None;
         }
         self.stats.heartbeats += 1;
-        note_heartbeat(l, &self.state, request, now);
-        health::note_report(l, &self.state, request, now);
-        load::note_report(l, &self.state, request);
-        renew_session(l, group, now.mono_ms, Some(g), Some(&response));
+        note_heartbeat(leader, &self.state, request, now);
+        health::note_report(leader, &self.state, request, now);
+        load::note_report(leader, &self.state, request);
+        renew_session(leader, group, now.mono_ms, Some(g), Some(&response));
         Some(response)
     }
 
@@ -76,19 +76,19 @@ impl Shard {
     /// returns None if one is not met.
     pub fn try_fast_offsets(&mut self, request: &Request, now: Now) -> Option<Response> {
         let Request { group, command, .. } = request;
-        let l = self.leader_state.as_mut()?;
-        let now = l.advance_clock(now);
+        let leader = self.leader_state.as_mut()?;
+        let now = leader.advance_clock(now);
         let g = self.state.groups.get(group)?;
-        if !self.limits.external_offsets || g.quarantined.is_some() || must_queue(l, group) {
+        if !self.limits.external_offsets || g.quarantined.is_some() || must_queue(leader, group) {
             return None;
         }
         decide::check_request(group, command, &self.limits).ok()?;
-        let context = plain_context(&self.metadata, &self.limits, now, l.shard_time(now));
+        let context = plain_context(&self.metadata, &self.limits, now, leader.shard_time(now));
         let mut draft = Draft::of(Some(g.clone()), self.state.last_token, &context);
         let (mut response, mut session) = (None, None);
         match command {
             Command::KafkaCommit(c) if g.is_classic() => {
-                let volatile = l.groups.get_mut(group)?.classic.as_mut()?;
+                let volatile = leader.groups.get_mut(group)?.classic.as_mut()?;
                 let mut t = Transition::new(group, &mut draft, volatile);
                 decide::classic::decide_request(
                     &mut t,
@@ -112,7 +112,7 @@ impl Shard {
             return None;
         }
         if let Some((timer, after_ms)) = session {
-            l.timers.arm(group, timer, now.mono_ms + after_ms);
+            leader.timers.arm(group, timer, now.mono_ms + after_ms);
         }
         response
     }
@@ -120,21 +120,22 @@ impl Shard {
 
 /// Queued commands, replayed batches that the leader has not processed, and a batch of the group in
 /// flight come first (`safety.md` 1).
-fn must_queue(l: &LeaderState, group: &GroupId) -> bool {
-    !l.queue.is_empty()
-        || !l.changed.is_empty()
-        || !l.armed.is_empty()
-        || !l.rejected.is_empty()
-        || l.is_in_flight(group)
+fn must_queue(leader: &LeaderState, group: &GroupId) -> bool {
+    !leader.queue.is_empty()
+        || !leader.changed.is_empty()
+        || !leader.armed.is_empty()
+        || !leader.rejected.is_empty()
+        || leader.is_in_flight(group)
 }
 
 /// Whether the heartbeat of a stable member only repeats its stored state.
-fn repeats_state(command: &Command, m: &Member) -> bool {
-    let is_current = |epoch: Epoch| epoch > 0 && epoch == m.epoch && m.state == MemberState::Stable;
+fn repeats_state(command: &Command, member: &Member) -> bool {
+    let is_current =
+        |epoch: Epoch| epoch > 0 && epoch == member.epoch && member.state == MemberState::Stable;
     match command {
         Command::Heartbeat(h) => {
             is_current(h.epoch)
-                && h.assignment_revision == m.assignment_revision
+                && h.assignment_revision == member.assignment_revision
                 && h.wait_ms == 0
                 && !h.changes_metadata()
         }

@@ -15,32 +15,32 @@ impl Shard {
     /// A short lapse only postpones the deadlines. If it restarted them, one lapse per session
     /// would keep a dead member from ever expiring.
     pub fn resume(&mut self, lapse_ms: Millis, now: Now) {
-        let Some(l) = &mut self.leader_state else { return };
+        let Some(leader) = &mut self.leader_state else { return };
         if lapse_ms > SHORT_LAPSE_MS {
-            let (node, term) = (l.node, l.term);
+            let (node, term) = (leader.node, leader.term);
             return self.lead(node, term, now);
         }
-        let now = l.start_serving(now);
-        rearm_queued_expiries(l, now);
+        let now = leader.start_serving(now);
+        rearm_queued_expiries(leader, now);
         for id in self.state.groups.keys() {
-            l.timers.cancel_if(id, relies_on_silence);
+            leader.timers.cancel_if(id, relies_on_silence);
         }
-        l.postpone_timers(lapse_ms);
-        l.lapsed_ms += lapse_ms;
-        l.arm_long_polls(now);
+        leader.postpone_timers(lapse_ms);
+        leader.lapsed_ms += lapse_ms;
+        leader.arm_long_polls(now);
     }
 
     /// How long this leader's timers have run since it started them. None: this node does not lead.
     pub fn served_ms(&self, now: Now) -> Option<Millis> {
-        let l = self.leader_state.as_ref()?;
-        Some(l.lease_time(now.mono_ms).saturating_sub(l.serving_since))
+        let leader = self.leader_state.as_ref()?;
+        Some(leader.lease_time(now.mono_ms).saturating_sub(leader.serving_since))
     }
 
     /// How long the oldest hold has lasted under this leader. A new leader would start it again.
     pub fn oldest_hold_ms(&self, now: Now) -> Option<Millis> {
-        let l = self.leader_state.as_ref()?;
+        let leader = self.leader_state.as_ref()?;
         let ages = self.state.groups.iter().flat_map(|(id, g)| {
-            let timing = l.timing(id, now.mono_ms);
+            let timing = leader.timing(id, now.mono_ms);
             g.newest_holds().into_iter().map(move |((member, incarnation), hold)| {
                 hold.enforced_session_ms.saturating_sub(timing.hold_remaining(member, incarnation))
             })
@@ -69,12 +69,12 @@ fn relies_on_silence(timer: &Timer) -> bool {
 
 /// Turns the expiries that wait in the queue into timers again. A request that was refused during
 /// the lapse would have overtaken them.
-fn rearm_queued_expiries(l: &mut LeaderState, now: Now) {
-    l.deferred = Default::default();
-    l.queue.retain(|queued| match &queued.source {
+fn rearm_queued_expiries(leader: &mut LeaderState, now: Now) {
+    leader.deferred = Default::default();
+    leader.queue.retain(|queued| match &queued.source {
         CommandSource::Timer(Timer::Refresh | Timer::Sweep | Timer::ExpireTombstones(_)) => true,
         CommandSource::Timer(timer) => {
-            l.timers.arm_if_absent(&queued.group, timer.clone(), now.mono_ms);
+            leader.timers.arm_if_absent(&queued.group, timer.clone(), now.mono_ms);
             false
         }
         CommandSource::Request(_) | CommandSource::JobOutput(_) => true,

@@ -186,8 +186,8 @@ impl LeaderState {
         self.queue
             .retain(|w| w.group != *group || !matches!(w.source, CommandSource::JobOutput(_)));
     }
-    pub(super) fn enqueue(&mut self, w: QueuedCommand) {
-        self.queue.push_back(Arc::new(w));
+    pub(super) fn enqueue(&mut self, queued: QueuedCommand) {
+        self.queue.push_back(Arc::new(queued));
     }
     /// Queues a timer's command or the result of a job.
     pub(super) fn enqueue_internal(&mut self, group: &GroupId, source: CommandSource, now: Now) {
@@ -252,16 +252,16 @@ impl LeaderState {
         f.armed.clone()
     }
     /// Whether the command has taken its first steps in earlier entries.
-    pub(super) fn continues(&self, w: &QueuedCommand) -> bool {
-        w.ticket.is_some_and(|ticket| self.continuing.contains(&ticket))
+    pub(super) fn continues(&self, queued: &QueuedCommand) -> bool {
+        queued.ticket.is_some_and(|ticket| self.continuing.contains(&ticket))
     }
     /// Whether the command comes from a timer that was started again since it expired.
-    pub(super) fn timer_was_renewed(&self, w: &QueuedCommand) -> bool {
-        let CommandSource::Timer(t) = &w.source else { return false };
+    pub(super) fn timer_was_renewed(&self, queued: &QueuedCommand) -> bool {
+        let CommandSource::Timer(t) = &queued.source else { return false };
         if let Timer::Disconnected { member, session, .. } = t {
-            return self.timers.session(&w.group, member) != Some(*session);
+            return self.timers.session(&queued.group, member) != Some(*session);
         }
-        t.can_be_renewed() && self.timers.deadline(&w.group, t).is_some()
+        t.can_be_renewed() && self.timers.deadline(&queued.group, t).is_some()
     }
     pub(super) fn is_in_flight(&self, group: &GroupId) -> bool {
         self.in_flight.as_ref().is_some_and(|f| f.groups.contains(group))
@@ -317,10 +317,10 @@ pub(super) struct LeaderView<'a> {
 impl LeaderView<'_> {
     /// Lets a job respond to a request.
     pub(super) fn respond_in_job(&mut self, ticket: Ticket, group: &GroupId, task: Task) {
-        let l = &mut *self.leader;
-        l.runs += 1;
-        l.job_requests.insert(l.runs, ticket);
-        self.out.push_back(Action::RunJob(Job { group: group.clone(), run: l.runs, task }));
+        let leader = &mut *self.leader;
+        leader.runs += 1;
+        leader.job_requests.insert(leader.runs, ticket);
+        self.out.push_back(Action::RunJob(Job { group: group.clone(), run: leader.runs, task }));
     }
     pub(super) fn checkup(&self, id: &GroupId, now: Now) -> Checkup {
         Checkup {
@@ -330,17 +330,17 @@ impl LeaderView<'_> {
         }
     }
     /// The description of a large group, as a job.
-    pub(super) fn description(&self, id: &GroupId, g: &Arc<Group>, now: Now) -> Task {
-        let l = &*self.leader;
+    pub(super) fn description(&self, id: &GroupId, group: &Arc<Group>, now: Now) -> Task {
+        let leader = &*self.leader;
         let times = LeaderTimes::of(
-            g,
+            group,
             now.wall_us,
-            l.shard_time(now),
-            &l.timing(id, now.mono_ms),
+            leader.shard_time(now),
+            &leader.timing(id, now.mono_ms),
             self.checkup(id, now),
         );
         Task::Describe {
-            group: g.clone(),
+            group: group.clone(),
             default_assignor: self.limits.default_assignor().into(),
             times: Box::new(times),
             image: self.metadata.clone(),

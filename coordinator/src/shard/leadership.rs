@@ -57,19 +57,19 @@ impl Shard {
     }
 
     fn refresh_groups(&mut self, now: Now) {
-        let Some(l) = &mut self.leader_state else { return };
+        let Some(leader) = &mut self.leader_state else { return };
         // The groups in flight were decided on the old image. They are compared again when the
         // entry is applied.
-        for id in l.in_flight.as_ref().map(|f| f.groups.clone()).unwrap_or_default() {
-            l.group_mut(&id).has_pending_metadata = true;
+        for id in leader.in_flight.as_ref().map(|f| f.groups.clone()).unwrap_or_default() {
+            leader.group_mut(&id).has_pending_metadata = true;
         }
         for (id, g) in &self.state.groups {
-            refresh_group(l, id, g, &self.metadata, &self.limits, now);
+            refresh_group(leader, id, g, &self.metadata, &self.limits, now);
         }
     }
     /// Queues a sweep for every group with offsets of a deleted topic, even if it is empty.
     fn forget_offsets(&mut self, deleted: &BTreeSet<TopicName>, now: Now) {
-        let Some(l) = &mut self.leader_state else { return };
+        let Some(leader) = &mut self.leader_state else { return };
         let has_offsets = |g: &Group, t: &TopicName| {
             g.offsets
                 .iter_from(&Partition::new(t.clone(), i32::MIN))
@@ -78,7 +78,7 @@ impl Shard {
         };
         for (id, g) in &self.state.groups {
             if deleted.iter().any(|t| has_offsets(g, t)) {
-                l.queue_timer(id, Timer::Sweep, now);
+                leader.queue_timer(id, Timer::Sweep, now);
             }
         }
     }
@@ -91,18 +91,18 @@ impl Shard {
             self.step_down();
             self.leader_state = Some(LeaderState::new(node, term, self.state.time_ms, now));
         }
-        let Some(l) = &mut self.leader_state else { return };
-        let now = l.start_serving(now);
-        l.serving_since = l.lease_time(now.mono_ms);
-        let in_flight = l.restart_timers_in_flight(now);
-        l.timers = Timers::default();
-        l.arm_long_polls(now);
+        let Some(leader) = &mut self.leader_state else { return };
+        let now = leader.start_serving(now);
+        leader.serving_since = leader.lease_time(now.mono_ms);
+        let in_flight = leader.restart_timers_in_flight(now);
+        leader.timers = Timers::default();
+        leader.arm_long_polls(now);
         for (id, g) in &self.state.groups {
-            arm_group(l, id, g, now);
-            classic::take_over(l, id, g, &self.limits, now);
+            arm_group(leader, id, g, now);
+            classic::take_over(leader, id, g, &self.limits, now);
         }
         for ArmedTimer { group, timer, at } in in_flight {
-            l.timers.arm(&group, timer, at);
+            leader.timers.arm(&group, timer, at);
         }
         self.refresh_groups(now);
     }
@@ -110,20 +110,24 @@ impl Shard {
     /// Stops leading. Every waiting request gets a retriable error; an entry in flight may still be
     /// committed.
     pub fn step_down(&mut self) {
-        let Some(l) = self.leader_state.take() else { return };
+        let Some(leader) = self.leader_state.take() else { return };
         self.change_tickets.clear();
         // Responses that were not polled yet belong to the old term and must not be sent.
         let ready = std::mem::take(&mut self.out)
             .into_iter()
             .filter_map(|a| if let Action::Reply { ticket, .. } = a { Some(ticket) } else { None });
-        let waiting = l
+        let waiting = leader
             .queue
             .into_iter()
             .filter_map(|w| w.ticket)
-            .chain(l.groups.values().flat_map(|g| g.long_polls.values()).map(|poll| poll.ticket))
-            .chain(l.job_requests.into_values())
-            .chain(l.groups.values().flat_map(|g| &g.classic).flat_map(|c| c.pending_tickets()));
-        let in_flight = l.in_flight.into_iter().flat_map(|f| f.replies).map(|a| a.ticket);
+            .chain(
+                leader.groups.values().flat_map(|g| g.long_polls.values()).map(|poll| poll.ticket),
+            )
+            .chain(leader.job_requests.into_values())
+            .chain(
+                leader.groups.values().flat_map(|g| &g.classic).flat_map(|c| c.pending_tickets()),
+            );
+        let in_flight = leader.in_flight.into_iter().flat_map(|f| f.replies).map(|a| a.ticket);
         for ticket in ready.chain(waiting).chain(in_flight).collect::<Vec<_>>() {
             let result = Err(GroupError::Unavailable {
                 reason: "this node stopped leading the group's shard".into(),
@@ -147,7 +151,7 @@ impl Shard {
         wait_ms: Millis,
         now: Now,
     ) {
-        let Some(l) = &mut self.leader_state else {
+        let Some(leader) = &mut self.leader_state else {
             let result = Err(GroupError::Unavailable {
                 reason: "this node does not lead the group's shard".into(),
             });
@@ -157,9 +161,9 @@ impl Shard {
         if let Err(error) = decide::check_request(&request.group, &request.command, &self.limits) {
             return reply(&mut self.out, Some(ticket), Err(error));
         }
-        let now = l.advance_clock(now);
-        note_sender(l, &self.state, &request, now);
-        note_heartbeat(l, &self.state, &request, now);
+        let now = leader.advance_clock(now);
+        note_sender(leader, &self.state, &request, now);
+        note_heartbeat(leader, &self.state, &request, now);
         // If the request waited here, later requests would overtake it (`safety.md` 23).
         let have = self.metadata.revision;
         if have < request.min_meta_revision {
@@ -170,18 +174,18 @@ impl Shard {
         // the ticket's replacement is also decided after it (`safety.md` 50).
         let (tickets, group) = (&mut self.change_tickets, Some(&request.group));
         if let Command::IssueTicket(order) = request.command {
-            let issued = tickets.issue(l.term, group, order, now.mono_ms);
+            let issued = tickets.issue(leader.term, group, order, now.mono_ms);
             return reply(&mut self.out, Some(ticket), Ok(Response::TicketIssued(issued)));
         }
         if request.change_ticket.is_some_and(|used| !tickets.redeem(used, group, now.mono_ms)) {
             return reply(&mut self.out, Some(ticket), Err(GroupError::TicketExpired));
         }
-        health::note_report(l, &self.state, &request, now);
-        load::note_report(l, &self.state, &request);
+        health::note_report(leader, &self.state, &request, now);
+        load::note_report(leader, &self.state, &request);
         let wait_ms = wait_ms.max(request.command.wait_ms());
-        end_earlier_long_poll(l, &mut self.out, &request.group, &request.command, now);
+        end_earlier_long_poll(leader, &mut self.out, &request.group, &request.command, now);
         let Request { group, command, budget_ms, principal, .. } = request;
-        l.enqueue(QueuedCommand {
+        leader.enqueue(QueuedCommand {
             ticket: Some(ticket),
             group,
             source: CommandSource::Request(command),
@@ -201,19 +205,19 @@ impl Shard {
 
     /// Takes the result of an [`Action::RunJob`]. Results of lost or outdated jobs are ignored.
     pub fn complete_job(&mut self, done: JobResult, now: Now) {
-        let Some(l) = &mut self.leader_state else { return };
+        let Some(leader) = &mut self.leader_state else { return };
         let JobResult { group, run, kind, result } = done;
         if kind == JobKind::Respond {
             let response = match result {
                 Ok(JobOutput::Response(response)) => response,
                 _ => Err(GroupError::Unavailable { reason: "the computation failed".into() }),
             };
-            return reply(&mut self.out, l.job_requests.remove(&run), response);
+            return reply(&mut self.out, leader.job_requests.remove(&run), response);
         }
-        if l.group(&group).jobs.get(&kind).map(|job| job.run) != Some(run) {
+        if leader.group(&group).jobs.get(&kind).map(|job| job.run) != Some(run) {
             return;
         }
-        let g = l.group_mut(&group);
+        let g = leader.group_mut(&group);
         // A target counts as running until it is decided. Otherwise a heartbeat that is queued before
         // it could start the next job, which would rely on preparations that this target drops.
         if !matches!(result, Ok(JobOutput::Target { .. })) {
@@ -225,9 +229,9 @@ impl Shard {
             JobKind::Slot | JobKind::Respond => {}
         }
         match result {
-            Ok(JobOutput::Slot(closed)) if !load::take_slot(l, &group, &closed) => {}
-            Ok(output) => l.enqueue_internal(&group, CommandSource::JobOutput(output), now),
-            Err(_) => assignor_failed(l, &self.state, &mut self.stats, &group, now),
+            Ok(JobOutput::Slot(closed)) if !load::take_slot(leader, &group, &closed) => {}
+            Ok(output) => leader.enqueue_internal(&group, CommandSource::JobOutput(output), now),
+            Err(_) => assignor_failed(leader, &self.state, &mut self.stats, &group, now),
         }
     }
 
@@ -244,16 +248,16 @@ impl Shard {
     /// If the call is more than 200 ms late, all timers move by the delay instead, because
     /// heartbeats may have arrived meanwhile and not been read yet (`safety.md` 19).
     pub fn handle_timeout(&mut self, now: Now) {
-        let Some(l) = &mut self.leader_state else { return };
-        if let Some(due) = l.timers.next()
+        let Some(leader) = &mut self.leader_state else { return };
+        if let Some(due) = leader.timers.next()
             && now.mono_ms > due + LATE_MS
         {
-            l.postpone_timers(now.mono_ms - due);
+            leader.postpone_timers(now.mono_ms - due);
             // The earliest deadline is now. The driver reads waiting requests before the next call.
             return;
         }
-        if now.mono_ms >= l.sweep_at {
-            sweep_retention(l, &self.state, &self.metadata, &self.limits, self.budget, now);
+        if now.mono_ms >= leader.sweep_at {
+            sweep_retention(leader, &self.state, &self.metadata, &self.limits, self.budget, now);
         }
         let Some(mut view) = self.leader_view() else { return };
         while let Some((group, timer)) = view.leader.timers.pop_due(now.mono_ms) {
@@ -269,22 +273,22 @@ impl Shard {
 
     /// Updates timers, long polls and classic groups for the batches replayed since the last poll.
     pub(super) fn follow_replayed_batches(&mut self, now: Now) {
-        let Some(l) = &mut self.leader_state else { return };
-        restart_armed_timers(l, now);
-        classic::restart_rejected(l, &mut self.out, &self.state, &self.limits, now);
-        for (id, members, restarts_sessions) in std::mem::take(&mut l.changed) {
+        let Some(leader) = &mut self.leader_state else { return };
+        restart_armed_timers(leader, now);
+        classic::restart_rejected(leader, &mut self.out, &self.state, &self.limits, now);
+        for (id, members, restarts_sessions) in std::mem::take(&mut leader.changed) {
             let group = self.state.groups.get(&id).map(|g| &**g);
-            l.group_mut(&id).burst.poll(now.mono_ms);
-            follow_group(l, &id, group, &members, restarts_sessions, now);
+            leader.group_mut(&id).burst.poll(now.mono_ms);
+            follow_group(leader, &id, group, &members, restarts_sessions, now);
             if let Some(g) = group
-                && std::mem::take(&mut l.group_mut(&id).has_pending_metadata)
+                && std::mem::take(&mut leader.group_mut(&id).has_pending_metadata)
             {
-                refresh_group(l, &id, g, &self.metadata, &self.limits, now);
+                refresh_group(leader, &id, g, &self.metadata, &self.limits, now);
             }
-            classic::follow_batch(l, &mut self.out, &id, group, &self.limits, now);
-            wake_long_polls(l, &id, group, &members, &self.limits, now);
+            classic::follow_batch(leader, &mut self.out, &id, group, &self.limits, now);
+            wake_long_polls(leader, &id, group, &members, &self.limits, now);
             if group.is_none() {
-                l.groups.remove(&id);
+                leader.groups.remove(&id);
             }
         }
     }

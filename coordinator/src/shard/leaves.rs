@@ -20,10 +20,10 @@ use crate::{
 };
 
 impl LeaderGroup {
-    /// Notes whether the group rebalances only because members have left. `g` is the group after the
+    /// Notes whether the group rebalances only because members have left. `group` is the group after the
     /// records.
-    pub(super) fn follow_leaves(&mut self, records: &[Record], g: &Group) {
-        self.is_shrinking = match g.as_classic() {
+    pub(super) fn follow_leaves(&mut self, records: &[Record], group: &Group) {
+        self.is_shrinking = match group.as_classic() {
             Some(classic) => is_classic_shrinking(self.is_shrinking, records, classic),
             None => is_shrinking(self.is_shrinking, records),
         };
@@ -58,15 +58,15 @@ fn is_shrinking(was_shrinking: bool, records: &[Record]) -> bool {
 
 impl LongPoll {
     /// Whether the heartbeat keeps its response while its group is shrinking.
-    pub(super) fn outlasts_leave(&self, g: &Group) -> bool {
-        match (&self.command.source, g.as_classic()) {
+    pub(super) fn outlasts_leave(&self, group: &Group) -> bool {
+        match (&self.command.source, group.as_classic()) {
             (CommandSource::Request(Command::Classic(ClassicCommand::Heartbeat(h))), Some(c)) => {
                 h.ignores_leaves
                     && h.generation == c.generation
                     && c.members.contains_key(&h.member)
             }
             (CommandSource::Request(Command::ConsumerGroupHeartbeat(h)), None) => {
-                h.ignores_leaves && can_only_gain(h, g)
+                h.ignores_leaves && can_only_gain(h, group)
             }
             _ => false,
         }
@@ -75,11 +75,13 @@ impl LongPoll {
 
 /// Whether the member is at work, and keeps all its partitions. A join stays quick because neither
 /// the new member nor those that make room for it are delayed.
-fn can_only_gain(h: &ConsumerHeartbeat, g: &Group) -> bool {
-    let (Some(member), Some(target)) = (g.members.get(&h.member), g.target.get(&h.member)) else {
+fn can_only_gain(heartbeat: &ConsumerHeartbeat, group: &Group) -> bool {
+    let (Some(member), Some(target)) =
+        (group.members.get(&heartbeat.member), group.target.get(&heartbeat.member))
+    else {
         return false;
     };
-    member.epoch == h.epoch
+    member.epoch == heartbeat.epoch
         && member.state == MemberState::Stable
         && !member.assigned.is_empty()
         && member.assigned.keys().all(|partition| target.contains(partition))

@@ -16,44 +16,52 @@ use crate::{
 use std::sync::Arc;
 
 /// Keeps the report in a heartbeat that has arrived. It writes no record.
-pub(super) fn note_report(l: &mut LeaderState, state: &ShardState, r: &Request) {
-    let Command::Heartbeat(Heartbeat { load: Some(report), member, incarnation, .. }) = &r.command
+pub(super) fn note_report(leader: &mut LeaderState, state: &ShardState, request: &Request) {
+    let Command::Heartbeat(Heartbeat { load: Some(report), member, incarnation, .. }) =
+        &request.command
     else {
         return;
     };
-    let g = state.groups.get(&r.group).filter(|g| g.balances_by_load() && report.is_valid());
-    if let Some(m) = g.and_then(|g| g.members.get(member)).filter(|m| m.incarnation == *incarnation)
+    let group =
+        state.groups.get(&request.group).filter(|g| g.balances_by_load() && report.is_valid());
+    if let Some(m) =
+        group.and_then(|g| g.members.get(member)).filter(|m| m.incarnation == *incarnation)
     {
-        l.group_mut(&r.group).load.get_or_insert_default().open_slot.add(member, m, report);
+        leader
+            .group_mut(&request.group)
+            .load
+            .get_or_insert_default()
+            .open_slot
+            .add(member, m, report);
     }
 }
 
 /// Starts the first slot of a group that needs one.
-pub(super) fn arm_slot(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) {
-    if g.balances_by_load() {
-        l.timers.arm_if_absent(id, Timer::CloseSlot, now.mono_ms + SLOT_MS);
+pub(super) fn arm_slot(leader: &mut LeaderState, id: &GroupId, group: &Group, now: Now) {
+    if group.balances_by_load() {
+        leader.timers.arm_if_absent(id, Timer::CloseSlot, now.mono_ms + SLOT_MS);
     }
 }
 
 /// Lets a job close the slot, and starts the next one.
 pub(super) fn close_slot(view: &mut LeaderView, id: &GroupId, now: Now) {
-    let Some(g) = view.state.groups.get(id) else { return };
-    if !g.balances_by_load() {
+    let Some(group) = view.state.groups.get(id) else { return };
+    if !group.balances_by_load() {
         return view.leader.group_mut(id).load = None;
     }
-    arm_slot(view.leader, id, g, now);
+    arm_slot(view.leader, id, group, now);
     let memory = view.leader.group_mut(id).load.get_or_insert_default();
     memory.measured.forget_old_moves(now.mono_ms);
     let open = std::mem::take(&mut memory.open_slot);
     let measurements = view.measurements(id, now);
     let task =
-        Task::CloseSlot { group: g.clone(), image: view.metadata.clone(), open, measurements };
+        Task::CloseSlot { group: group.clone(), image: view.metadata.clone(), open, measurements };
     view.start_job(id, task, now.mono_ms);
 }
 
 /// Keeps the new history. Returns whether the slot has a target to decide.
-pub(super) fn take_slot(l: &mut LeaderState, id: &GroupId, closed: &ClosedSlot) -> bool {
-    let Some(memory) = &mut l.group_mut(id).load else { return false };
+pub(super) fn take_slot(leader: &mut LeaderState, id: &GroupId, closed: &ClosedSlot) -> bool {
+    let Some(memory) = &mut leader.group_mut(id).load else { return false };
     memory.measured.history = closed.history.clone();
     closed.target.is_some()
 }
@@ -73,8 +81,8 @@ impl Shard {
     /// Takes the offsets of a Kafka group, from which its load follows.
     pub fn note_offsets(&mut self, group: &GroupId, reading: OffsetReading) {
         let is_wanted = self.group(group).is_some_and(Group::balances_by_load);
-        if let Some(l) = self.leader_state.as_mut().filter(|_| is_wanted) {
-            let memory = l.group_mut(group).load.get_or_insert_default();
+        if let Some(leader) = self.leader_state.as_mut().filter(|_| is_wanted) {
+            let memory = leader.group_mut(group).load.get_or_insert_default();
             memory.open_slot.offsets = Some(Arc::new(reading));
         }
     }

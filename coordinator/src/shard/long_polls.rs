@@ -35,19 +35,21 @@ fn round_down(arrived: Millis, wait_ms: Millis) -> Millis {
 }
 
 /// The time until which a heartbeat's response may wait. None if it has news for the member, or if
-/// nobody asked for a wait. `g` is the group after the decision.
+/// nobody asked for a wait. `group` is the group after the decision.
 pub(super) fn long_poll_until(
-    w: &QueuedCommand,
-    g: Option<&Group>,
+    queued: &QueuedCommand,
+    group: Option<&Group>,
     limits: &Limits,
     result: &Result<Response, GroupError>,
 ) -> Option<Millis> {
-    let (CommandSource::Request(command), Ok(response)) = (&w.source, result) else { return None };
-    let g = g.filter(|_| w.wait_ms > 0)?;
-    let wait_ms = w.wait_ms.min(decide::longest_wait_ms(g, command, response, limits)?);
+    let (CommandSource::Request(command), Ok(response)) = (&queued.source, result) else {
+        return None;
+    };
+    let group = group.filter(|_| queued.wait_ms > 0)?;
+    let wait_ms = queued.wait_ms.min(decide::longest_wait_ms(group, command, response, limits)?);
     (wait_ms > 0).then(|| match command {
-        Command::Heartbeat(_) => round_down(w.arrived, wait_ms),
-        _ => w.arrived + wait_ms,
+        Command::Heartbeat(_) => round_down(queued.arrived, wait_ms),
+        _ => queued.arrived + wait_ms,
     })
 }
 
@@ -163,27 +165,27 @@ pub(super) fn end_earlier_long_poll(
 /// whose partitions change are woken a step at a time, and each step's batch wakes the next. This
 /// keeps new heartbeats from timing out behind thousands of long polls.
 pub(super) fn wake_long_polls(
-    l: &mut LeaderState,
+    leader: &mut LeaderState,
     id: &GroupId,
     group: Option<&Group>,
     changed: &BTreeSet<MemberId>,
     limits: &Limits,
     now: Now,
 ) {
-    let shrinking = group.filter(|_| l.group(id).is_shrinking);
+    let shrinking = group.filter(|_| leader.group(id).is_shrinking);
     let keeps_response = |member: &MemberId, poll: &LongPoll| {
         shrinking.is_some_and(|g| poll.outlasts_leave(g)) && !changed.contains(member)
     };
     // With a limit on moves, the next target waits until every member has the epoch of this one.
     let Some(g) = group.filter(|g| limits.is_large(g.members.len()) && !g.target_inputs.moves_left)
     else {
-        let woken = l.group(id).long_polls.iter().filter(|(m, poll)| !keeps_response(m, poll));
+        let woken = leader.group(id).long_polls.iter().filter(|(m, poll)| !keeps_response(m, poll));
         let woken = woken.map(|(member, _)| member.clone()).collect();
-        return requeue(l, id, woken, now);
+        return requeue(leader, id, woken, now);
     };
     let mut woken: Vec<MemberId> = changed.iter().cloned().collect();
     let mut room = limits.step_heartbeats.max(1);
-    for (member, poll) in &mut l.group_mut(id).long_polls {
+    for (member, poll) in &mut leader.group_mut(id).long_polls {
         let is_up_to_date = poll.has_its_target && poll.passed_over == Some(g.target_epoch);
         if is_up_to_date || keeps_response(member, poll) {
             continue;
@@ -208,7 +210,7 @@ pub(super) fn wake_long_polls(
             }
         }
     }
-    requeue(l, id, woken, now);
+    requeue(leader, id, woken, now);
 }
 
 /// When the partitions of a member change next.
@@ -224,35 +226,38 @@ enum NextStep {
     Now,
 }
 
-fn next_step(g: &Group, id: &MemberId) -> NextStep {
-    let Some(m) = g.members.get(id).filter(|m| m.pending.is_empty() && !m.hands_over()) else {
+fn next_step(group: &Group, id: &MemberId) -> NextStep {
+    let Some(member) = group.members.get(id).filter(|m| m.pending.is_empty() && !m.hands_over())
+    else {
         return NextStep::Now;
     };
-    let mut assigned = m.assigned.keys().peekable();
-    let target = g.target.get(id).into_iter().flat_map(|partitions| partitions.iter());
+    let mut assigned = member.assigned.keys().peekable();
+    let target = group.target.get(id).into_iter().flat_map(|partitions| partitions.iter());
     let mut missing = target.filter(|p| assigned.next_if_eq(p).is_none()).peekable();
     let is_complete = missing.peek().is_none();
-    let can_grant = missing.any(|p| !g.owners.contains_key(p));
-    match m.kind() {
+    let can_grant = missing.any(|p| !group.owners.contains_key(p));
+    match member.kind() {
         MemberKind::Http if can_grant || assigned.peek().is_some() => NextStep::Move,
         _ if can_grant || assigned.peek().is_some() => NextStep::Now,
         MemberKind::Http if is_complete => NextStep::None,
         MemberKind::Http => NextStep::AfterRelease,
-        MemberKind::Consumer if is_complete && m.state == MemberState::Stable => NextStep::None,
+        MemberKind::Consumer if is_complete && member.state == MemberState::Stable => {
+            NextStep::None
+        }
         MemberKind::Consumer | MemberKind::Classic(_) | MemberKind::Streams(_) => NextStep::Now,
     }
 }
 
 /// Decides all long polls of a group again.
-pub(super) fn requeue_long_polls(l: &mut LeaderState, id: &GroupId, now: Now) {
-    let members: Vec<MemberId> = l.group(id).long_polls.keys().cloned().collect();
-    requeue(l, id, members, now);
+pub(super) fn requeue_long_polls(leader: &mut LeaderState, id: &GroupId, now: Now) {
+    let members: Vec<MemberId> = leader.group(id).long_polls.keys().cloned().collect();
+    requeue(leader, id, members, now);
 }
 
-fn requeue(l: &mut LeaderState, id: &GroupId, members: Vec<MemberId>, now: Now) {
+fn requeue(leader: &mut LeaderState, id: &GroupId, members: Vec<MemberId>, now: Now) {
     for m in members {
-        if let Some(long_poll) = l.take_long_poll(id, &m, now) {
-            l.decide_again(long_poll, false);
+        if let Some(long_poll) = leader.take_long_poll(id, &m, now) {
+            leader.decide_again(long_poll, false);
         }
     }
 }
@@ -264,9 +269,9 @@ impl LeaderState {
 
     /// Ends a long poll, because its response can be sent or is decided again.
     fn take_long_poll(&mut self, id: &GroupId, member: &MemberId, now: Now) -> Option<LongPoll> {
-        let g = self.groups.get_mut(id)?;
-        let long_poll = g.long_polls.remove(member)?;
-        g.answered_polls.insert(member.clone(), now.mono_ms);
+        let group = self.groups.get_mut(id)?;
+        let long_poll = group.long_polls.remove(member)?;
+        group.answered_polls.insert(member.clone(), now.mono_ms);
         self.timers.cancel(id, &Timer::EndLongPoll { member: member.clone() });
         Some(long_poll)
     }
@@ -280,12 +285,12 @@ impl Shard {
     /// Ends a Kafka member's long poll because its client is also waiting for another response, and
     /// Kafka clients receive responses in order.
     pub fn release(&mut self, group: &GroupId, member: &MemberId, now: Now) {
-        let Some(l) = &mut self.leader_state else { return };
-        if l.group(group).long_polls.contains_key(member) {
-            end_long_poll(l, &mut self.out, group, member, now);
+        let Some(leader) = &mut self.leader_state else { return };
+        if leader.group(group).long_polls.contains_key(member) {
+            end_long_poll(leader, &mut self.out, group, member, now);
         } else if self.state.groups.get(group).is_some_and(|g| g.has_member(member)) {
             // It has not been decided yet.
-            l.group_mut(group).released.insert(member.clone());
+            leader.group_mut(group).released.insert(member.clone());
         }
     }
 
@@ -299,11 +304,11 @@ impl Shard {
 
     /// The same for several requests.
     pub fn cancel_requests(&mut self, tickets: &BTreeSet<Ticket>) {
-        let Some(l) = &mut self.leader_state else { return };
-        l.job_requests.retain(|_, ticket| !tickets.contains(ticket));
-        for (id, g) in &mut l.groups {
+        let Some(leader) = &mut self.leader_state else { return };
+        leader.job_requests.retain(|_, ticket| !tickets.contains(ticket));
+        for (id, g) in &mut leader.groups {
             for (member, _) in g.long_polls.extract_if(.., |_, p| tickets.contains(&p.ticket)) {
-                l.timers.cancel(id, &Timer::EndLongPoll { member });
+                leader.timers.cancel(id, &Timer::EndLongPoll { member });
             }
         }
     }

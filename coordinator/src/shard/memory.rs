@@ -24,10 +24,10 @@ impl Shard {
     /// Sets the budget for the next decisions. Without this call it is unlimited.
     pub fn set_budget(&mut self, budget: Budget) {
         self.budget = budget;
-        if let Some(l) = self.leader_state.as_mut().filter(|_| !budget.is_tight())
-            && std::mem::take(&mut l.counts_growth)
+        if let Some(leader) = self.leader_state.as_mut().filter(|_| !budget.is_tight())
+            && std::mem::take(&mut leader.counts_growth)
         {
-            l.groups.values_mut().for_each(|g| g.grown = 0);
+            leader.groups.values_mut().for_each(|g| g.grown = 0);
         }
     }
 
@@ -35,36 +35,36 @@ impl Shard {
     /// numbers must come from the applied state. They cannot reach a later group of the same name,
     /// because deleting and creating it takes two entries.
     pub fn trim_history(&mut self, trimmed: BTreeMap<GroupId, u64>) {
-        if let Some(l) = &mut self.leader_state {
-            l.persist_time |= !trimmed.is_empty();
-            l.trimmed = trimmed;
+        if let Some(leader) = &mut self.leader_state {
+            leader.persist_time |= !trimmed.is_empty();
+            leader.trimmed = trimmed;
         }
     }
 
     /// Follows a replayed batch. `before` is its group before the entry.
-    pub(super) fn count_bytes(&mut self, b: &Batch, before: Option<&Group>) {
-        let after = self.state.groups.get(&b.group).map(|g| &**g);
+    pub(super) fn count_bytes(&mut self, batch: &Batch, before: Option<&Group>) {
+        let after = self.state.groups.get(&batch.group).map(|g| &**g);
         let change = match (before, after) {
-            (Some(_), Some(_)) => footprint::change(before, after, &b.records),
+            (Some(_), Some(_)) => footprint::change(before, after, &batch.records),
             _ => footprint::change(before, after, &[Record::Created]),
         };
         self.bytes = self.bytes.saturating_add_signed(change);
         if after.is_none() {
-            self.group_bytes.remove(&b.group);
+            self.group_bytes.remove(&batch.group);
         } else if change != 0 {
-            let bytes = self.group_bytes.entry(b.group.clone()).or_default();
+            let bytes = self.group_bytes.entry(batch.group.clone()).or_default();
             *bytes = bytes.saturating_add_signed(change);
         }
         let free = self.budget.free.saturating_sub(change.max(0) as u64);
         let is_tight = Budget { free, ..self.budget }.is_tight();
-        let Some(l) = self.leader_state.as_mut().filter(|_| is_tight) else { return };
+        let Some(leader) = self.leader_state.as_mut().filter(|_| is_tight) else { return };
         if before.and(after).is_none() {
-            l.groups.entry(b.group.clone()).and_modify(|g| g.grown = 0);
+            leader.groups.entry(batch.group.clone()).and_modify(|g| g.grown = 0);
         } else if change != 0 {
             // The reserve exists to replace members, so doing that must not use it up.
             let former = |g: Option<&Group>| g.map_or(0, footprint::of_former_members) as i64;
-            l.group_mut(&b.group).grown += change - (former(after) - former(before));
-            l.counts_growth = true;
+            leader.group_mut(&batch.group).grown += change - (former(after) - former(before));
+            leader.counts_growth = true;
         }
     }
 }

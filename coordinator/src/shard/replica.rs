@@ -48,9 +48,9 @@ impl Shard {
         }
     }
 
-    fn count_batch(&mut self, b: &Batch, outcome: &BatchOutcome) {
+    fn count_batch(&mut self, batch: &Batch, outcome: &BatchOutcome) {
         let count = |is_counted: fn(&Record) -> bool| {
-            b.records.iter().filter(|r| is_counted(r)).count() as u64
+            batch.records.iter().filter(|r| is_counted(r)).count() as u64
         };
         match outcome {
             BatchOutcome::Applied => {
@@ -67,10 +67,10 @@ impl Shard {
     /// Remembers which groups and members changed. The next poll updates their timers and long
     /// polls.
     fn note_changed_groups(&mut self, batches: &[(&Batch, BatchOutcome)]) {
-        let Some(l) = &mut self.leader_state else { return };
+        let Some(leader) = &mut self.leader_state else { return };
         for (b, outcome) in batches {
             if *outcome != BatchOutcome::Applied {
-                l.forget_jobs(&b.group);
+                leader.forget_jobs(&b.group);
             }
             // Commits are frequent and change nothing that members receive.
             if only_offsets(&b.records) {
@@ -78,27 +78,29 @@ impl Shard {
             }
             let group = self.state.groups.get(&b.group);
             if let Some(g) = group {
-                l.group_mut(&b.group).burst.replay(&b.records, g);
-                l.group_mut(&b.group).follow_leaves(&b.records, g);
+                leader.group_mut(&b.group).burst.replay(&b.records, g);
+                leader.group_mut(&b.group).follow_leaves(&b.records, g);
             }
             let members = if b.records.contains(&Record::Repaired) {
                 group.map(|g| g.members.keys().cloned().collect()).unwrap_or_default()
             } else {
                 members_of(&b.records)
             };
-            l.changed.push((b.group.clone(), members, !only_takes(&b.records)));
+            leader.changed.push((b.group.clone(), members, !only_takes(&b.records)));
         }
     }
 
     /// Sends the responses that wait for this entry. An entry in flight ends only here or when its
     /// leader steps down, never by a timeout (`safety.md` 4).
     fn finish_entry_in_flight(&mut self, entry: &LogEntry, batches: &[(&Batch, BatchOutcome)]) {
-        let Some(l) = &mut self.leader_state else { return };
+        let Some(leader) = &mut self.leader_state else { return };
         let is_own = |f: &mut InFlight| {
-            entry.node == l.node && entry.term == l.term && f.base_sequence == entry.base_sequence
+            entry.node == leader.node
+                && entry.term == leader.term
+                && f.base_sequence == entry.base_sequence
         };
-        let Some(f) = l.in_flight.take_if(is_own) else { return };
-        l.armed.extend(f.armed.into_iter().map(|timer| (timer, f.decided_at)));
+        let Some(f) = leader.in_flight.take_if(is_own) else { return };
+        leader.armed.extend(f.armed.into_iter().map(|timer| (timer, f.decided_at)));
         let rejected: BTreeSet<&GroupId> = batches
             .iter()
             .filter(|(_, outcome)| *outcome != BatchOutcome::Applied)
@@ -110,14 +112,14 @@ impl Shard {
                 let result = Err(GroupError::Unavailable { reason });
                 self.out.push_back(Action::Reply { ticket: pending.ticket, result });
             } else {
-                respond_or_wait(l, &mut self.out, pending);
+                respond_or_wait(leader, &mut self.out, pending);
             }
         }
         // Restart whatever the lost batch had begun.
-        for w in l.queue.iter().filter(|w| rejected.contains(&w.group)) {
-            w.ticket.map(|ticket| l.continuing.remove(&ticket));
+        for w in leader.queue.iter().filter(|w| rejected.contains(&w.group)) {
+            w.ticket.map(|ticket| leader.continuing.remove(&ticket));
         }
-        l.rejected.extend(rejected.into_iter().cloned());
+        leader.rejected.extend(rejected.into_iter().cloned());
     }
 
     /// A shard from the snapshot of any replica. Fails if the snapshot has another feature level or

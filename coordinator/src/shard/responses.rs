@@ -22,17 +22,18 @@ pub(super) fn reply(
     }
 }
 
-/// A response that waits for its entry. None if nothing waits for the response. `g` is the group
+/// A response that waits for its entry. None if nothing waits for the response. `group` is the group
 /// after the decision.
 pub(super) fn pending_response(
-    w: &Arc<QueuedCommand>,
-    g: Option<&Group>,
+    queued: &Arc<QueuedCommand>,
+    group: Option<&Group>,
     limits: &Limits,
     result: Result<Response, GroupError>,
 ) -> Option<PendingResponse> {
-    let CommandSource::Request(_) = &w.source else { return None };
-    let long_poll = long_poll_until(w, g, limits, &result).map(|until| (Arc::clone(w), until));
-    Some(PendingResponse { ticket: w.ticket?, group: w.group.clone(), long_poll, result })
+    let CommandSource::Request(_) = &queued.source else { return None };
+    let long_poll =
+        long_poll_until(queued, group, limits, &result).map(|until| (Arc::clone(queued), until));
+    Some(PendingResponse { ticket: queued.ticket?, group: queued.group.clone(), long_poll, result })
 }
 
 pub(super) fn is_heartbeat(response: &Response) -> bool {

@@ -25,7 +25,7 @@ pub(super) fn renew_session(
     leader: &mut LeaderState,
     group: &GroupId,
     arrived: Millis,
-    g: Option<&Group>,
+    stored_group: Option<&Group>,
     response: Option<&Response>,
 ) {
     let member = match response {
@@ -35,7 +35,7 @@ pub(super) fn renew_session(
         Some(Response::ConsumerGroupHeartbeat(v)) if v.epoch >= 0 => &v.member,
         _ => return,
     };
-    let Some(m) = g.and_then(|g| g.members.get(member)) else { return };
+    let Some(m) = stored_group.and_then(|g| g.members.get(member)) else { return };
     let timer = Timer::ExpireSession { member: member.clone() };
     let from = arrived.max(leader.rearmed_at);
     leader.timers.renew(group, timer, from, m.session_enforced_ms);
@@ -46,24 +46,30 @@ pub(super) fn renew_session(
 }
 
 /// Notes that a known process is alive, even if its request renews no session.
-pub(super) fn note_sender(leader: &mut LeaderState, state: &ShardState, r: &Request, now: Now) {
-    if let Some((member, incarnation)) = r.command.http_sender()
-        && state.groups.get(&r.group).is_some_and(|g| g.has_process(member, incarnation))
+pub(super) fn note_sender(
+    leader: &mut LeaderState,
+    state: &ShardState,
+    request: &Request,
+    now: Now,
+) {
+    if let Some((member, incarnation)) = request.command.http_sender()
+        && state.groups.get(&request.group).is_some_and(|g| g.has_process(member, incarnation))
     {
         let heard_at = leader.lease_time(now.mono_ms.max(leader.rearmed_at));
-        leader.group_mut(&r.group).last_heard.note(member, incarnation, heard_at);
+        leader.group_mut(&request.group).last_heard.note(member, incarnation, heard_at);
     }
 }
 
 /// The session timeout of a dynamic Kafka member. None for members that keep their partitions without
 /// a connection.
-fn session_of(g: &Group, member: &MemberId) -> Option<u64> {
-    match g.kind() {
+fn session_of(group: &Group, member: &MemberId) -> Option<u64> {
+    match group.kind() {
         GroupKind::Classic(c) => {
             c.members.get(member).filter(|m| m.instance_id.is_none()).map(|m| m.session_timeout_ms)
         }
         GroupKind::Consumer | GroupKind::Streams(_) => {
-            let m = g.members.get(member).filter(|m| m.is_kafka() && m.instance_id.is_none())?;
+            let m =
+                group.members.get(member).filter(|m| m.is_kafka() && m.instance_id.is_none())?;
             Some(m.session_enforced_ms)
         }
     }
@@ -81,18 +87,20 @@ impl Shard {
         heard_at: Millis,
         now: Now,
     ) {
-        let Some(l) = &mut self.leader_state else { return };
-        if l.group(group).long_polls.contains_key(member) {
+        let Some(leader) = &mut self.leader_state else { return };
+        if leader.group(group).long_polls.contains_key(member) {
             return;
         }
         let session = self.state.groups.get(group).and_then(|g| session_of(g, member));
         let Some(session_ms) = session else { return };
-        let Some(session @ (session_ends, _)) = l.timers.session(group, member) else { return };
+        let Some(session @ (session_ends, _)) = leader.timers.session(group, member) else {
+            return;
+        };
         let after_ms = self.metadata.effective_config(group).disconnect_timeout.0;
         let at = now.mono_ms + after_ms;
         if after_ms > 0 && session_ends <= heard_at + session_ms && at < session_ends {
             let member = member.clone();
-            l.timers.arm(group, Timer::Disconnected { member, session, after_ms }, at);
+            leader.timers.arm(group, Timer::Disconnected { member, session, after_ms }, at);
         }
     }
 }

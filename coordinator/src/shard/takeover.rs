@@ -25,18 +25,23 @@ const COMMON_CAUSE_MS: Millis = 5_000;
 const OPEN_MIN_MS: Millis = 5;
 
 /// Notes a heartbeat that has arrived. It clears its member of any suspicion.
-pub(super) fn note_heartbeat(l: &mut LeaderState, state: &ShardState, r: &Request, now: Now) {
-    let Command::Heartbeat(h) = &r.command else { return };
-    let Some(g) = state.groups.get(&r.group) else { return };
-    let is_watched = g.config.takeover_timeout_ms > 0;
-    if !is_watched && l.group(&r.group).contacts.newest.is_empty() {
+pub(super) fn note_heartbeat(
+    leader: &mut LeaderState,
+    state: &ShardState,
+    request: &Request,
+    now: Now,
+) {
+    let Command::Heartbeat(h) = &request.command else { return };
+    let Some(group) = state.groups.get(&request.group) else { return };
+    let is_watched = group.config.takeover_timeout_ms > 0;
+    if !is_watched && leader.group(&request.group).contacts.newest.is_empty() {
         return;
     }
     // A process that waits for the member id says nothing about the one that has it.
-    if g.members.get(&h.member).is_none_or(|m| m.incarnation != h.incarnation) {
+    if group.members.get(&h.member).is_none_or(|m| m.incarnation != h.incarnation) {
         return;
     }
-    let known = l.group_mut(&r.group);
+    let known = leader.group_mut(&request.group);
     let previous = known.contacts.newest.get(&h.member);
     let uses_polls = h.poll.is_some() || previous.is_some_and(|x| x.uses_polls);
     // A node forwards a poll again after a failure, however long ago the member has sent it.
@@ -51,7 +56,9 @@ pub(super) fn note_heartbeat(l: &mut LeaderState, state: &ShardState, r: &Reques
     let sent_after = previous.max(known.answered_polls.get(&h.member).copied());
     let may_be_old = is_repeated || known.long_polls.contains_key(&h.member);
     let conclusive_until = match sent_after.filter(|_| !may_be_old) {
-        Some(sent_after) => now.mono_ms.min(sent_after + r.budget_ms.unwrap_or(0)) + h.wait_ms,
+        Some(sent_after) => {
+            now.mono_ms.min(sent_after + request.budget_ms.unwrap_or(0)) + h.wait_ms
+        }
         None => 0,
     };
     let Heartbeat { incarnation, poll, wait_ms, .. } = *h;
@@ -62,24 +69,31 @@ pub(super) fn note_heartbeat(l: &mut LeaderState, state: &ShardState, r: &Reques
 }
 
 /// Whether the command is the timer of a takeover that must not happen any more.
-pub(super) fn is_cleared(l: &LeaderState, w: &QueuedCommand, g: Option<&Group>, now: Now) -> bool {
-    let CommandSource::Timer(Timer::Takeover { member, poll }) = &w.source else { return false };
-    !g.is_some_and(|g| has_crashed(l, &w.group, g, (member, *poll), now.mono_ms))
+pub(super) fn is_cleared(
+    leader: &LeaderState,
+    queued: &QueuedCommand,
+    group: Option<&Group>,
+    now: Now,
+) -> bool {
+    let CommandSource::Timer(Timer::Takeover { member, poll }) = &queued.source else {
+        return false;
+    };
+    !group.is_some_and(|g| has_crashed(leader, &queued.group, g, (member, *poll), now.mono_ms))
 }
 
 fn has_crashed(
-    l: &LeaderState,
+    leader: &LeaderState,
     group: &GroupId,
-    g: &Group,
+    stored_group: &Group,
     (member, poll): (&MemberId, PollId),
     now: Millis,
 ) -> bool {
-    let known = l.group(group);
+    let known = leader.group(group);
     let Contacts { newest, suspects, trusted_from } = &known.contacts;
     // Another process may have taken the id since. And with no other member to compare with, a crash
     // looks like a fault of the network.
     let is_known = |(m, x): &(&MemberId, &NewestHeartbeat)| {
-        g.members.get(*m).is_some_and(|m| m.incarnation == x.incarnation)
+        stored_group.members.get(*m).is_some_and(|m| m.incarnation == x.incarnation)
     };
     if !newest.get_key_value(member).is_some_and(|x| is_known(&x))
         || newest.iter().filter(is_known).nth(1).is_none()
@@ -89,20 +103,24 @@ fn has_crashed(
     // A member that was between two long polls when the others were cut off has aborted none.
     let is_missing = |(m, x): &(&MemberId, &NewestHeartbeat)| {
         let last = known.answered_polls.get(*m).map_or(x.arrived, |at| x.arrived.max(*at));
-        let is_overdue = now >= last + g.config.takeover_timeout_ms / 2;
+        let is_overdue = now >= last + stored_group.config.takeover_timeout_ms / 2;
         suspects.contains(*m) || (x.uses_polls && is_overdue && !known.long_polls.contains_key(*m))
     };
     suspects.contains(member)
         && newest.get(member).is_some_and(|x| x.poll == Some(poll))
         && now >= *trusted_from
         && !is_most(
-            newest.iter().filter(is_missing).filter(|(m, _)| g.members.contains_key(m)).count(),
-            g,
+            newest
+                .iter()
+                .filter(is_missing)
+                .filter(|(m, _)| stored_group.members.contains_key(m))
+                .count(),
+            stored_group,
         )
 }
 
-fn is_most(members: usize, g: &Group) -> bool {
-    2 * members > g.members.len()
+fn is_most(members: usize, group: &Group) -> bool {
+    2 * members > group.members.len()
 }
 
 impl Shard {

@@ -22,20 +22,20 @@ use std::collections::BTreeSet;
 
 /// A job reports that the assignor failed. The old target stays in force until the next attempt.
 pub(super) fn assignor_failed(
-    l: &mut LeaderState,
+    leader: &mut LeaderState,
     state: &ShardState,
     stats: &mut ShardStats,
     id: &GroupId,
     now: Now,
 ) {
     stats.failed_assignments += 1;
-    l.group_mut(id).assigned_at = Some(now.mono_ms);
-    let g = state.groups.get(id).map(|g| &**g);
+    leader.group_mut(id).assigned_at = Some(now.mono_ms);
+    let group = state.groups.get(id).map(|g| &**g);
     arm_assign(
-        l,
+        leader,
         id,
-        g,
-        now.mono_ms + g.map_or(0, |g| g.config.assignment_interval_ms.max(FAILED_AGAIN_MS)),
+        group,
+        now.mono_ms + group.map_or(0, |g| g.config.assignment_interval_ms.max(FAILED_AGAIN_MS)),
     );
 }
 
@@ -44,129 +44,144 @@ const FAILED_AGAIN_MS: Millis = 1_000;
 
 /// Schedules the next computation of the target, if the group needs one. While a job computes it,
 /// the timer only covers the loss of that job.
-pub(super) fn arm_assign(l: &mut LeaderState, group: &GroupId, g: Option<&Group>, at: Millis) {
-    let at = l.group(group).jobs.get(&JobKind::Assign).map_or(at, |o| at.max(o.lost_at()));
+pub(super) fn arm_assign(
+    leader: &mut LeaderState,
+    group: &GroupId,
+    stored_group: Option<&Group>,
+    at: Millis,
+) {
+    let at = leader.group(group).jobs.get(&JobKind::Assign).map_or(at, |o| at.max(o.lost_at()));
     let is_due =
         |g: &Group| g.pause.is_none() && (g.epoch > g.target_epoch || g.can_continue_moves());
     // Members without long polls compute the target with their next heartbeat.
-    if g.is_some_and(|g| is_due(g) && (l.has_long_poll(group) || g.has_http_members())) {
-        l.timers.arm(group, Timer::Refresh, at);
+    if stored_group
+        .is_some_and(|g| is_due(g) && (leader.has_long_poll(group) || g.has_http_members()))
+    {
+        leader.timers.arm(group, Timer::Refresh, at);
     }
 }
 
 /// Queues a refresh if an input of the group's target changed, and its members wait for news.
 pub(super) fn refresh_group(
-    l: &mut LeaderState,
+    leader: &mut LeaderState,
     id: &GroupId,
-    g: &Group,
+    group: &Group,
     image: &Metadata,
     limits: &Limits,
     now: Now,
 ) {
     // Groups without long polls read the metadata at heartbeats, where several changes cause one
     // rebalance.
-    let (has_http, waits) = (g.has_http_members(), l.has_long_poll(id));
+    let (has_http, waits) = (group.has_http_members(), leader.has_long_poll(id));
     let topics_differ = || {
         (has_http || waits)
-            && g.subscribed_topics().iter().any(|t| g.current_topic(image, t) != g.topics.get(t))
+            && group
+                .subscribed_topics()
+                .iter()
+                .any(|t| group.current_topic(image, t) != group.topics.get(t))
     };
     let regexes_are_old = (has_http || waits)
-        && !g.regex_subscribers.is_empty()
-        && g.regexes.values().any(|r| r.revision < image.topics_made_at);
+        && !group.regex_subscribers.is_empty()
+        && group.regexes.values().any(|r| r.revision < image.topics_made_at);
     if regexes_are_old && has_http {
-        let at = l
+        let at = leader
             .group(id)
             .regexes_at
             .map_or(now.mono_ms, |at| at + decide::regexes::REFRESH_MIN_MS + 1);
-        l.timers.arm(id, Timer::Refresh, at.max(now.mono_ms));
+        leader.timers.arm(id, Timer::Refresh, at.max(now.mono_ms));
     } else if regexes_are_old {
         // Kafka members have their expressions resolved at their own heartbeats.
-        requeue_long_polls(l, id, now);
+        requeue_long_polls(leader, id, now);
     }
-    let input_changed = || (has_http || waits) && decide::changed_input(g, image, limits).is_some();
-    if image.config_of(id) != g.config || topics_differ() || input_changed() {
-        l.queue_timer(id, Timer::Refresh, now);
+    let input_changed =
+        || (has_http || waits) && decide::changed_input(group, image, limits).is_some();
+    if image.config_of(id) != group.config || topics_differ() || input_changed() {
+        leader.queue_timer(id, Timer::Refresh, now);
     }
 }
 
 /// Starts all timers of a group at full length, as a new leader does (`safety.md` 19).
-pub(super) fn arm_group(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) {
-    for (m, member) in &g.members {
+pub(super) fn arm_group(leader: &mut LeaderState, id: &GroupId, group: &Group, now: Now) {
+    for (m, member) in &group.members {
         let session = member.session_enforced_ms;
-        l.timers.arm(id, Timer::ExpireSession { member: m.clone() }, now.mono_ms + session);
-        arm_member(l, id, m, member, now);
+        leader.timers.arm(id, Timer::ExpireSession { member: m.clone() }, now.mono_ms + session);
+        arm_member(leader, id, m, member, now);
         for x in member.upcoming.moves.values().filter(|x| !x.has_ended()) {
             let timer = Timer::ExpirePreparation { member: m.clone(), asked_at: x.asked_at };
-            l.timers.arm_if_absent(id, timer, now.mono_ms + g.config.prepare_timeout.0);
+            leader.timers.arm_if_absent(id, timer, now.mono_ms + group.config.prepare_timeout.0);
         }
     }
-    for (t, hold_ms) in hold_timers(g) {
-        l.timers.arm(id, t, now.mono_ms + hold_ms);
+    for (t, hold_ms) in hold_timers(group) {
+        leader.timers.arm(id, t, now.mono_ms + hold_ms);
     }
-    arm_pause(l, id, g, now);
-    load::arm_slot(l, id, g, now);
-    health::arm_timers(l, id, g, now);
-    follow_withheld(l, id, g, now);
-    arm_assign(l, id, Some(g), now.mono_ms);
+    arm_pause(leader, id, group, now);
+    load::arm_slot(leader, id, group, now);
+    health::arm_timers(leader, id, group, now);
+    follow_withheld(leader, id, group, now);
+    arm_assign(leader, id, Some(group), now.mono_ms);
 }
 
 /// Notes what the group's target leaves out, and starts the timer that waits for room.
-fn follow_withheld(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) {
-    let withheld = decide::find_withheld(g);
-    if withheld != l.group(id).withheld {
-        l.group_mut(id).withheld = withheld;
+fn follow_withheld(leader: &mut LeaderState, id: &GroupId, group: &Group, now: Now) {
+    let withheld = decide::find_withheld(group);
+    if withheld != leader.group(id).withheld {
+        leader.group_mut(id).withheld = withheld;
     }
     if withheld.is_some() {
-        l.timers.arm_if_absent(id, Timer::CheckRoom, now.mono_ms + decide::ROOM_CHECK_MS);
+        leader.timers.arm_if_absent(id, Timer::CheckRoom, now.mono_ms + decide::ROOM_CHECK_MS);
     }
 }
 
 /// Starts the timer that ends the group's pause, unless it runs.
-fn arm_pause(l: &mut LeaderState, id: &GroupId, g: &Group, now: Now) {
-    let Some(pause) = g.pause else { return };
+fn arm_pause(leader: &mut LeaderState, id: &GroupId, group: &Group, now: Now) {
+    let Some(pause) = group.pause else { return };
     let at = now.mono_ms + pause.remaining_ms(now.wall_us / 1_000);
-    l.timers.arm_if_absent(id, Timer::EndPause { until_ms: pause.until_ms }, at);
+    leader.timers.arm_if_absent(id, Timer::EndPause { until_ms: pause.until_ms }, at);
 }
 
 /// The timers of all holds, with their full length: one enforced session (`safety.md` 12). The
 /// holds of one process began together, so they have one timer.
-fn hold_timers(g: &Group) -> Vec<(Timer, Millis)> {
+fn hold_timers(group: &Group) -> Vec<(Timer, Millis)> {
     let timer = |((member, incarnation), newest): ((&MemberId, Incarnation), &Hold)| {
         let (member, newest_token) = (member.clone(), newest.token);
         let release = Timer::ReleaseHolds { member, incarnation, newest: newest_token };
         (release, newest.enforced_session_ms)
     };
-    g.newest_holds().into_iter().map(timer).collect()
+    group.newest_holds().into_iter().map(timer).collect()
 }
 
 /// Starts the timers of a member other than its session. Running timers stay.
-fn arm_member(l: &mut LeaderState, group: &GroupId, id: &MemberId, m: &Member, now: Now) {
-    let revocations = || m.pending.iter().map(|(p, x)| Timer::revocation(id, m, p, x));
-    let limits: BTreeSet<(Timer, Millis)> = match m.kind() {
+fn arm_member(leader: &mut LeaderState, group: &GroupId, id: &MemberId, member: &Member, now: Now) {
+    let revocations = || member.pending.iter().map(|(p, x)| Timer::revocation(id, member, p, x));
+    let limits: BTreeSet<(Timer, Millis)> = match member.kind() {
         MemberKind::Http | MemberKind::Consumer => revocations().collect(),
         // It is asked to join again instead, within the same time.
         MemberKind::Classic(_) => BTreeSet::new(),
         MemberKind::Streams(s) => {
             let timer = Timer::ExpireRebalance { member: id.clone(), revoked_at: s.revoked_at };
-            let standby = (!s.revoked_standby.is_empty()).then(|| (timer, m.revocation_ms()));
+            let standby = (!s.revoked_standby.is_empty()).then(|| (timer, member.revocation_ms()));
             revocations().chain(standby).collect()
         }
     };
     for (timer, ms) in limits {
-        l.timers.arm_if_absent(group, timer, now.mono_ms + ms);
+        leader.timers.arm_if_absent(group, timer, now.mono_ms + ms);
     }
     // Only a timer for the session that is advertised now may lower the enforced one.
     let lower = |advertised_ms: u64| Timer::LowerSession { member: id.clone(), advertised_ms };
-    let lowering = m.session_enforced_ms > m.session_advertised_ms;
-    if lowering && m.session_advertised_ms > 0 {
-        l.timers.cancel_between(group, lower(0), lower(m.session_advertised_ms - 1));
-        l.timers.cancel_between(group, lower(m.session_advertised_ms + 1), lower(u64::MAX));
+    let lowering = member.session_enforced_ms > member.session_advertised_ms;
+    if lowering && member.session_advertised_ms > 0 {
+        leader.timers.cancel_between(group, lower(0), lower(member.session_advertised_ms - 1));
+        leader.timers.cancel_between(
+            group,
+            lower(member.session_advertised_ms + 1),
+            lower(u64::MAX),
+        );
     } else {
-        l.timers.cancel_between(group, lower(0), lower(u64::MAX));
+        leader.timers.cancel_between(group, lower(0), lower(u64::MAX));
     }
     if lowering {
-        let at = now.mono_ms + m.session_enforced_ms;
-        l.timers.arm_if_absent(group, lower(m.session_advertised_ms), at);
+        let at = now.mono_ms + member.session_enforced_ms;
+        leader.timers.arm_if_absent(group, lower(member.session_advertised_ms), at);
     }
 }
 
@@ -178,56 +193,63 @@ const SWEEP_STEP: (usize, Millis) = (500, 20);
 /// One step of the retention sweep: queues a command for groups with expired offsets. After the
 /// last group the shard's time is written, so that it also advances in an idle shard.
 pub(super) fn sweep_retention(
-    l: &mut LeaderState,
+    leader: &mut LeaderState,
     state: &ShardState,
     image: &Metadata,
     limits: &Limits,
     budget: Budget,
     now: Now,
 ) {
-    let time_ms = l.shard_time(now);
-    let from = l.swept.take().map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
+    let time_ms = leader.shard_time(now);
+    let from = leader.swept.take().map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
     let mut checked = 0;
     for (id, g) in state.groups.range((from, std::ops::Bound::Unbounded)) {
         if checked == SWEEP_STEP.0 {
             break;
         }
         checked += 1;
-        l.swept = Some(id.clone());
+        leader.swept = Some(id.clone());
         if decide::needs_sweep(id, g, image, budget, time_ms) {
-            l.queue_timer(id, Timer::Sweep, now);
+            leader.queue_timer(id, Timer::Sweep, now);
         }
         if budget.free < budget.limit / 2 {
             // Departures cannot be refused, so they would exceed a full budget for the whole time.
             let keep_ms = if budget.free == 0 { 0 } else { limits.tombstone_ms };
-            sweep_tombstones(l, id, g, keep_ms, now);
+            sweep_tombstones(leader, id, g, keep_ms, now);
         }
     }
     if checked == SWEEP_STEP.0 {
-        l.sweep_at = now.mono_ms + SWEEP_STEP.1;
+        leader.sweep_at = now.mono_ms + SWEEP_STEP.1;
         return;
     }
-    l.swept = None;
-    l.sweep_at = now.mono_ms + SWEEP_EVERY_MS.min(limits.tombstone_ms);
-    l.persist_time |= !state.groups.is_empty() && time_ms >= state.time_ms + SWEEP_EVERY_MS / 2;
+    leader.swept = None;
+    leader.sweep_at = now.mono_ms + SWEEP_EVERY_MS.min(limits.tombstone_ms);
+    leader.persist_time |=
+        !state.groups.is_empty() && time_ms >= state.time_ms + SWEEP_EVERY_MS / 2;
 }
 
 /// Notes the tombstones of a group, and expires them in a sweep at least `keep_ms` later.
-fn sweep_tombstones(l: &mut LeaderState, id: &GroupId, g: &Group, keep_ms: Millis, now: Now) {
-    if l.group(id).tombstones.is_none() {
-        if let Some(found) = Tombstones::of(g) {
-            l.group_mut(id).tombstones = Some((now.mono_ms, Box::new(found)));
+fn sweep_tombstones(
+    leader: &mut LeaderState,
+    id: &GroupId,
+    group: &Group,
+    keep_ms: Millis,
+    now: Now,
+) {
+    if leader.group(id).tombstones.is_none() {
+        if let Some(found) = Tombstones::of(group) {
+            leader.group_mut(id).tombstones = Some((now.mono_ms, Box::new(found)));
         }
     } else if let Some((_, expired)) =
-        l.group_mut(id).tombstones.take_if(|(since, _)| *since + keep_ms <= now.mono_ms)
+        leader.group_mut(id).tombstones.take_if(|(since, _)| *since + keep_ms <= now.mono_ms)
     {
-        l.queue_timer(id, Timer::ExpireTombstones(expired), now);
+        leader.queue_timer(id, Timer::ExpireTombstones(expired), now);
     }
 }
 
 /// Updates the timers of a group after a batch. `members` are those that the batch names.
 pub(super) fn follow_group(
-    l: &mut LeaderState,
+    leader: &mut LeaderState,
     id: &GroupId,
     group: Option<&Group>,
     members: &BTreeSet<MemberId>,
@@ -235,8 +257,8 @@ pub(super) fn follow_group(
     now: Now,
 ) {
     let Some(g) = group else {
-        l.timers.cancel_if(id, |_| true);
-        return l.forget_jobs(id);
+        leader.timers.cancel_if(id, |_| true);
+        return leader.forget_jobs(id);
     };
     for m in members {
         let session = Timer::ExpireSession { member: m.clone() };
@@ -245,25 +267,29 @@ pub(super) fn follow_group(
                 // A new member, or one that has just sent a heartbeat. Any other member learns of
                 // the change within its session, so a full session is safe for it too.
                 let at = now.mono_ms + member.session_enforced_ms;
-                if l.timers.deadline(id, &session).is_none_or(|old| restarts_sessions && old < at) {
-                    l.timers.renew(id, session, now.mono_ms, member.session_enforced_ms);
+                if leader
+                    .timers
+                    .deadline(id, &session)
+                    .is_none_or(|old| restarts_sessions && old < at)
+                {
+                    leader.timers.renew(id, session, now.mono_ms, member.session_enforced_ms);
                 }
-                arm_member(l, id, m, member, now);
+                arm_member(leader, id, m, member, now);
             }
             None => {
-                l.group_mut(id).forget_member(m);
-                l.timers.cancel(id, &session);
-                l.timers.cancel(id, &Timer::ExpireMemberJoin { member: m.clone() });
-                l.timers.cancel(id, &Timer::ExpireMemberSync { member: m.clone() });
+                leader.group_mut(id).forget_member(m);
+                leader.timers.cancel(id, &session);
+                leader.timers.cancel(id, &Timer::ExpireMemberJoin { member: m.clone() });
+                leader.timers.cancel(id, &Timer::ExpireMemberSync { member: m.clone() });
             }
         }
     }
-    arm_pause(l, id, g, now);
-    load::arm_slot(l, id, g, now);
-    health::follow_batch(l, id, g, members, now);
-    follow_withheld(l, id, g, now);
+    arm_pause(leader, id, g, now);
+    load::arm_slot(leader, id, g, now);
+    health::follow_batch(leader, id, g, members, now);
+    follow_withheld(leader, id, g, now);
     for (timer, hold_ms) in hold_timers(g) {
-        l.timers.arm_if_absent(id, timer, now.mono_ms + hold_ms);
+        leader.timers.arm_if_absent(id, timer, now.mono_ms + hold_ms);
     }
 }
 

@@ -179,8 +179,8 @@ impl Timers {
 mod tests {
     use super::*;
 
-    fn session(m: &str) -> Timer {
-        Timer::ExpireSession { member: m.into() }
+    fn session(member: &str) -> Timer {
+        Timer::ExpireSession { member: member.into() }
     }
 
     fn pop(timers: &mut Timers, now: Millis) -> Option<Timer> {

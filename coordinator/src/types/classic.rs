@@ -19,8 +19,8 @@ impl From<&[u8]> for Opaque {
     }
 }
 impl From<Opaque> for Vec<u8> {
-    fn from(o: Opaque) -> Vec<u8> {
-        o.0.to_vec()
+    fn from(opaque: Opaque) -> Vec<u8> {
+        opaque.0.to_vec()
     }
 }
 impl fmt::Debug for Opaque {
@@ -69,10 +69,10 @@ mod arcs {
     use super::*;
     use serde::{Deserializer, Serializer};
     pub fn serialize<S: Serializer>(
-        m: &BTreeMap<MemberId, Arc<ClassicMember>>,
+        map: &BTreeMap<MemberId, Arc<ClassicMember>>,
         s: S,
     ) -> Result<S::Ok, S::Error> {
-        s.collect_map(m.iter().map(|(k, v)| (k, &**v)))
+        s.collect_map(map.iter().map(|(k, v)| (k, &**v)))
     }
     pub fn deserialize<'de, D: Deserializer<'de>>(
         d: D,

@@ -14,10 +14,10 @@ use std::{
 
 /// Serializes an `Arc` as its content.
 pub fn serialize<S: Serializer>(
-    m: &BTreeMap<GroupId, Arc<Group>>,
+    map: &BTreeMap<GroupId, Arc<Group>>,
     s: S,
 ) -> Result<S::Ok, S::Error> {
-    s.collect_map(m.iter().map(|(k, v)| (k, &**v)))
+    s.collect_map(map.iter().map(|(k, v)| (k, &**v)))
 }
 
 pub fn deserialize<'de, D: Deserializer<'de>>(

@@ -121,9 +121,14 @@ pub struct Moved {
 }
 
 impl Moved {
-    pub fn new(g: &Group, p: &Partition, from: Option<&MemberId>, to: Option<&MemberId>) -> Self {
+    pub fn new(
+        group: &Group,
+        partition: &Partition,
+        from: Option<&MemberId>,
+        to: Option<&MemberId>,
+    ) -> Self {
         let (from, to) = (from.cloned(), to.cloned());
-        Self { partition: p.clone(), from, to, key: g.key_of(p).cloned() }
+        Self { partition: partition.clone(), from, to, key: group.key_of(partition).cloned() }
     }
 }
 

@@ -201,9 +201,9 @@ impl Group {
         self.keys.as_ref().map_or(0, |table| table.count())
     }
     /// The name of a partition that is a key, even if the key is removed.
-    pub fn key_of(&self, p: &Partition) -> Option<&KeyName> {
-        let table = self.keys.as_ref().filter(|_| p.topic.is_keys())?;
-        table.all().get(&p.partition).map(|key| &key.name)
+    pub fn key_of(&self, partition: &Partition) -> Option<&KeyName> {
+        let table = self.keys.as_ref().filter(|_| partition.topic.is_keys())?;
+        table.all().get(&partition.partition).map(|key| &key.name)
     }
     /// The number of the key with this name, unless it is removed.
     pub fn number_of(&self, name: &KeyName) -> Option<i32> {
@@ -221,8 +221,8 @@ impl Group {
         partitions.filter_map(|p| Some((p.partition, self.key_of(p)?.clone()))).collect()
     }
     /// What a user calls the partition.
-    pub fn label(&self, p: &Partition) -> String {
-        self.key_of(p).map_or_else(|| p.to_string(), KeyName::to_string)
+    pub fn label(&self, partition: &Partition) -> String {
+        self.key_of(partition).map_or_else(|| partition.to_string(), KeyName::to_string)
     }
     /// Lists partitions in the cause of a history record. Names at most ten of them.
     pub fn labels(&self, partitions: &[Partition]) -> String {
@@ -234,19 +234,22 @@ impl Group {
         }
     }
     /// Whether the partition belongs to the group's topics, or is a key that is not removed.
-    pub fn has_partition(&self, p: &Partition) -> bool {
+    pub fn has_partition(&self, partition: &Partition) -> bool {
         match &self.keys {
-            Some(table) if p.topic.is_keys() => table.live(p.partition).is_some(),
-            _ => self.topics.get(&p.topic).is_some_and(|t| p.partition < t.partitions),
+            Some(table) if partition.topic.is_keys() => table.live(partition.partition).is_some(),
+            _ => self
+                .topics
+                .get(&partition.topic)
+                .is_some_and(|t| partition.partition < t.partitions),
         }
     }
     /// Whether the partition exists and is not suspended.
-    pub fn is_assignable(&self, p: &Partition) -> bool {
-        self.has_partition(p) && self.suspension(p).is_none()
+    pub fn is_assignable(&self, partition: &Partition) -> bool {
+        self.has_partition(partition) && self.suspension(partition).is_none()
     }
-    pub fn suspension(&self, p: &Partition) -> Option<&Suspension> {
-        let table = self.keys.as_ref().filter(|_| p.topic.is_keys())?;
-        table.suspended.get(&p.partition).map(|s| &**s)
+    pub fn suspension(&self, partition: &Partition) -> Option<&Suspension> {
+        let table = self.keys.as_ref().filter(|_| partition.topic.is_keys())?;
+        table.suspended.get(&partition.partition).map(|s| &**s)
     }
     /// The suspended keys by number.
     pub fn suspensions(&self) -> impl Iterator<Item = (i32, &Suspension)> {

@@ -47,16 +47,16 @@ pub struct LoadId(pub u64);
 
 impl LoadId {
     /// FNV-1a. Targets store it, so it must not change.
-    pub fn of(g: &Group, p: &Partition) -> LoadId {
+    pub fn of(group: &Group, partition: &Partition) -> LoadId {
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;
         let mut add = |bytes: &[u8]| {
             bytes.iter().for_each(|b| hash = (hash ^ u64::from(*b)).wrapping_mul(0x0100_0000_01b3))
         };
-        match g.key_of(p) {
+        match group.key_of(partition) {
             Some(name) => add(name.as_str().as_bytes()),
             None => {
-                add(&g.topics.get(&p.topic).map_or(0, |t| t.id).to_le_bytes());
-                add(&p.partition.to_le_bytes());
+                add(&group.topics.get(&partition.topic).map_or(0, |t| t.id).to_le_bytes());
+                add(&partition.partition.to_le_bytes());
             }
         }
         LoadId(hash)

@@ -147,20 +147,24 @@ pub struct MemberMetadata {
 
 impl MemberMetadata {
     /// The current metadata of a member.
-    pub fn of(m: &Member) -> MemberMetadata {
-        let (subscribed, regex, assignor, rack) =
-            (BTreeSet::clone(&m.subscribed), m.regex.clone(), m.assignor.clone(), m.rack.clone());
+    pub fn of(member: &Member) -> MemberMetadata {
+        let (subscribed, regex, assignor, rack) = (
+            BTreeSet::clone(&member.subscribed),
+            member.regex.clone(),
+            member.assignor.clone(),
+            member.rack.clone(),
+        );
         MemberMetadata {
             subscribed,
             regex,
             assignor,
             rack,
-            capacity: m.capacity,
-            rebalance_timeout_ms: m.rebalance_timeout_ms,
-            client: m.client.clone(),
-            stated: m.stated.clone(),
-            streams: m.as_streams().map(|s| Box::new(s.metadata.clone())),
-            profile: m.profile,
+            capacity: member.capacity,
+            rebalance_timeout_ms: member.rebalance_timeout_ms,
+            client: member.client.clone(),
+            stated: member.stated.clone(),
+            streams: member.as_streams().map(|s| Box::new(s.metadata.clone())),
+            profile: member.profile,
         }
     }
 }

@@ -23,40 +23,40 @@ impl<V: Clone> PartitionMap<V> {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    pub fn contains_key(&self, p: &Partition) -> bool {
-        self.get(p).is_some()
+    pub fn contains_key(&self, partition: &Partition) -> bool {
+        self.get(partition).is_some()
     }
-    pub fn get(&self, p: &Partition) -> Option<&V> {
-        match self.place(p) {
+    pub fn get(&self, partition: &Partition) -> Option<&V> {
+        match self.place(partition) {
             Ok(at) => Some(&self.few[at].1),
-            Err(_) => self.many.get(p),
+            Err(_) => self.many.get(partition),
         }
     }
-    pub fn get_mut(&mut self, p: &Partition) -> Option<&mut V> {
-        match self.place(p) {
+    pub fn get_mut(&mut self, partition: &Partition) -> Option<&mut V> {
+        match self.place(partition) {
             Ok(at) => Some(&mut self.few[at].1),
-            Err(_) => self.many.get_mut(p),
+            Err(_) => self.many.get_mut(partition),
         }
     }
     /// Returns the previous value.
-    pub fn insert(&mut self, p: Partition, value: V) -> Option<V> {
-        match self.place(&p) {
+    pub fn insert(&mut self, partition: Partition, value: V) -> Option<V> {
+        match self.place(&partition) {
             Ok(at) => Some(std::mem::replace(&mut self.few[at].1, value)),
             Err(at) if self.many.is_empty() && self.few.len() < FEW => {
                 self.few.reserve_exact(1);
-                self.few.insert(at, (p, value));
+                self.few.insert(at, (partition, value));
                 None
             }
             Err(_) => {
                 self.many.extend(std::mem::take(&mut self.few));
-                self.many.insert(p, value)
+                self.many.insert(partition, value)
             }
         }
     }
-    pub fn remove(&mut self, p: &Partition) -> Option<V> {
-        match self.place(p) {
+    pub fn remove(&mut self, partition: &Partition) -> Option<V> {
+        match self.place(partition) {
             Ok(at) => Some(self.few.remove(at).1),
-            Err(_) => self.many.remove(p),
+            Err(_) => self.many.remove(partition),
         }
     }
     // One of the two parts is always empty.
@@ -83,8 +83,8 @@ impl<V: Clone> PartitionMap<V> {
         self.few.iter().map(|(p, v)| (p, v)).chain(self.many.changed_since(&old.many))
     }
 
-    fn place(&self, p: &Partition) -> Result<usize, usize> {
-        self.few.binary_search_by(|(x, _)| x.cmp(p))
+    fn place(&self, partition: &Partition) -> Result<usize, usize> {
+        self.few.binary_search_by(|(x, _)| x.cmp(partition))
     }
 }
 
@@ -105,8 +105,8 @@ impl<V: Clone + fmt::Debug> fmt::Debug for PartitionMap<V> {
 }
 impl<V: Clone> Index<&Partition> for PartitionMap<V> {
     type Output = V;
-    fn index(&self, p: &Partition) -> &V {
-        self.get(p).unwrap_or_else(|| panic!("{p} is not among them"))
+    fn index(&self, partition: &Partition) -> &V {
+        self.get(partition).unwrap_or_else(|| panic!("{partition} is not among them"))
     }
 }
 impl<V: Clone> FromIterator<(Partition, V)> for PartitionMap<V> {

@@ -63,8 +63,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {
 pub struct PartitionSet(Arc<[Partition]>);
 
 impl PartitionSet {
-    pub fn contains(&self, p: &Partition) -> bool {
-        self.0.binary_search(p).is_ok()
+    pub fn contains(&self, partition: &Partition) -> bool {
+        self.0.binary_search(partition).is_ok()
     }
     pub fn iter(&self) -> std::slice::Iter<'_, Partition> {
         self.0.iter()

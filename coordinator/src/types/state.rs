@@ -285,19 +285,19 @@ impl Group {
         topics
     }
     /// The topics that a member subscribes to by name and by regular expression.
-    pub fn subscription_of(&self, m: &Member) -> BTreeSet<TopicName> {
-        let resolved = m.regex.as_ref().and_then(|r| self.regexes.get(r));
+    pub fn subscription_of(&self, member: &Member) -> BTreeSet<TopicName> {
+        let resolved = member.regex.as_ref().and_then(|r| self.regexes.get(r));
         let matched = resolved.into_iter().flat_map(|r| r.topics.iter());
-        m.subscribed.iter().chain(matched).cloned().collect()
+        member.subscribed.iter().chain(matched).cloned().collect()
     }
     /// Whether a member subscribes to a topic. One that leaves does not any more, and during a
     /// pause no target follows that one could hand its partitions over with.
-    pub fn subscribes(&self, m: &Member, topic: &TopicName) -> bool {
-        let resolved = m.regex.as_ref().and_then(|r| self.regexes.get(r));
-        let has = m.subscribed.contains(topic)
+    pub fn subscribes(&self, member: &Member, topic: &TopicName) -> bool {
+        let resolved = member.regex.as_ref().and_then(|r| self.regexes.get(r));
+        let has = member.subscribed.contains(topic)
             || resolved.is_some_and(|r| r.topics.contains(topic))
             || self.streams_inputs().any(|t| t == topic);
-        has && !m.is_leaving() && !(self.pause.is_some() && m.hands_over())
+        has && !member.is_leaving() && !(self.pause.is_some() && member.hands_over())
     }
     /// The number of members that use this regular expression.
     pub fn members_with_regex(&self, regex: &str) -> u64 {
@@ -331,10 +331,10 @@ impl Group {
         chosen.or(voted).unwrap_or(default)
     }
     /// The member that may work on a partition now. One that left temporarily does not.
-    pub fn serving_member(&self, p: &Partition) -> Option<(&MemberId, &Member)> {
-        let owner = self.owners.get(p).filter(|o| o.state != OwnerState::Held)?;
-        let m = self.members.get(&owner.member).filter(|m| m.epoch != STATIC_LEAVE_EPOCH)?;
-        Some((&owner.member, m))
+    pub fn serving_member(&self, partition: &Partition) -> Option<(&MemberId, &Member)> {
+        let owner = self.owners.get(partition).filter(|o| o.state != OwnerState::Held)?;
+        let member = self.members.get(&owner.member).filter(|m| m.epoch != STATIC_LEAVE_EPOCH)?;
+        Some((&owner.member, member))
     }
     /// Whether this process is a member, or was removed and still has holds.
     pub fn has_process(&self, member: &MemberId, incarnation: Incarnation) -> bool {

@@ -56,9 +56,9 @@ impl Member {
         self.statements().is_some_and(|s| s.leaving_ms.is_some())
     }
     /// How a pending partition was taken. None if its lease is renewed.
-    pub fn taken(&self, p: &Partition) -> Option<Taken> {
-        let taken = self.statements()?.taken.get(p)?;
-        self.pending.get(p).filter(|x| x.grant.token == taken.token).map(|_| *taken)
+    pub fn taken(&self, partition: &Partition) -> Option<Taken> {
+        let taken = self.statements()?.taken.get(partition)?;
+        self.pending.get(partition).filter(|x| x.grant.token == taken.token).map(|_| *taken)
     }
     /// The time in which the member has to confirm a revocation, ms.
     pub fn revocation_ms(&self) -> u64 {
@@ -75,8 +75,8 @@ impl Member {
 impl Group {
     /// Whether the member has given the partition up, and no target has found another owner yet.
     /// During a pause none follows.
-    pub fn awaits_other_owner(&self, m: &Member, p: &Partition) -> bool {
-        let given_up = m.statements().and_then(|s| s.given_up.get(p));
+    pub fn awaits_other_owner(&self, member: &Member, partition: &Partition) -> bool {
+        let given_up = member.statements().and_then(|s| s.given_up.get(partition));
         self.pause.is_none() && given_up.is_some_and(|x| x.epoch > self.target_epoch)
     }
 }

@@ -131,10 +131,10 @@ impl Topology {
         self.subtopologies.values().flat_map(Subtopology::inputs)
     }
     /// The task that reads this partition.
-    pub fn task_of(&self, p: &Partition) -> Option<Partition> {
+    pub fn task_of(&self, partition: &Partition) -> Option<Partition> {
         let mut subtopologies = self.subtopologies.iter();
-        let (id, _) = subtopologies.find(|(_, s)| s.inputs().any(|t| *t == p.topic))?;
-        Some(Partition { topic: subtopology_topic(id), partition: p.partition })
+        let (id, _) = subtopologies.find(|(_, s)| s.inputs().any(|t| *t == partition.topic))?;
+        Some(Partition { topic: subtopology_topic(id), partition: partition.partition })
     }
 }
 
@@ -216,21 +216,21 @@ impl Member {
         self.as_streams().into_iter().flat_map(|s| s.standby.iter().chain(&s.revoked_standby))
     }
     /// Whether the member may run the task, in any role.
-    pub fn has_task(&self, t: &Partition) -> bool {
-        let active = self.assigned.contains_key(t) || self.pending.contains_key(t);
-        active || self.standbys().any(|s| s == t)
+    pub fn has_task(&self, task: &Partition) -> bool {
+        let active = self.assigned.contains_key(task) || self.pending.contains_key(task);
+        active || self.standbys().any(|s| s == task)
     }
 }
 
 impl Group {
     /// What a member owns to read this partition: the partition itself, or its task.
-    pub fn owned_with<'a>(&self, p: &'a Partition) -> Cow<'a, Partition> {
-        let task = self.as_streams().and_then(|s| s.topology.task_of(p));
-        task.map_or(Cow::Borrowed(p), Cow::Owned)
+    pub fn owned_with<'a>(&self, partition: &'a Partition) -> Cow<'a, Partition> {
+        let task = self.as_streams().and_then(|s| s.topology.task_of(partition));
+        task.map_or(Cow::Borrowed(partition), Cow::Owned)
     }
     /// The owner of a partition or of its task.
-    pub fn reader_of(&self, p: &Partition) -> Option<&Owner> {
-        self.owners.get(&*self.owned_with(p))
+    pub fn reader_of(&self, partition: &Partition) -> Option<&Owner> {
+        self.owners.get(&*self.owned_with(partition))
     }
     /// The source topics of a streams group with members.
     pub fn streams_inputs(&self) -> impl Iterator<Item = &TopicName> {

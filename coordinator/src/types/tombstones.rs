@@ -18,10 +18,11 @@ pub struct Tombstones {
 
 impl Tombstones {
     /// All tombstones of a group, except those of static members that still have their place.
-    pub fn of(g: &Group) -> Option<Tombstones> {
-        let [fenced, departed] = [&g.fenced, &g.departed].map(|list| {
-            let gone =
-                list.iter().filter(|(id, i)| g.members.get(id).is_none_or(|m| m.incarnation != *i));
+    pub fn of(group: &Group) -> Option<Tombstones> {
+        let [fenced, departed] = [&group.fenced, &group.departed].map(|list| {
+            let gone = list
+                .iter()
+                .filter(|(id, i)| group.members.get(id).is_none_or(|m| m.incarnation != *i));
             let mut fingerprints: Vec<u32> = gone.map(|(id, i)| fingerprint(id, *i)).collect();
             fingerprints.sort_unstable();
             fingerprints

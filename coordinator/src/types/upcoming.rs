@@ -70,14 +70,18 @@ impl Upcoming {
     pub fn len(&self) -> usize {
         self.moves.len() + self.standbys.len()
     }
-    pub fn get(&self, p: &Partition) -> Option<&Preparation> {
-        self.moves.get(p).or_else(|| self.standbys.get(p))
+    pub fn get(&self, partition: &Partition) -> Option<&Preparation> {
+        self.moves.get(partition).or_else(|| self.standbys.get(partition))
     }
-    pub fn get_mut(&mut self, p: &Partition) -> Option<&mut Preparation> {
-        if self.moves.contains_key(p) { self.moves.get_mut(p) } else { self.standbys.get_mut(p) }
+    pub fn get_mut(&mut self, partition: &Partition) -> Option<&mut Preparation> {
+        if self.moves.contains_key(partition) {
+            self.moves.get_mut(partition)
+        } else {
+            self.standbys.get_mut(partition)
+        }
     }
-    pub fn remove(&mut self, p: &Partition) -> Option<Preparation> {
-        self.moves.remove(p).or_else(|| self.standbys.remove(p))
+    pub fn remove(&mut self, partition: &Partition) -> Option<Preparation> {
+        self.moves.remove(partition).or_else(|| self.standbys.remove(partition))
     }
     /// All entries, each with whether it is a standby.
     pub fn iter(&self) -> impl Iterator<Item = (&Partition, &Preparation, bool)> {
@@ -99,24 +103,32 @@ impl Member {
 
 impl Group {
     /// Whether the partition still is what the last target and its preparations meant by it.
-    pub fn is_as_targeted(&self, p: &Partition) -> bool {
-        self.target_topics.get(&p.topic).map(|t| t.id) == self.topics.get(&p.topic).map(|t| t.id)
+    pub fn is_as_targeted(&self, partition: &Partition) -> bool {
+        self.target_topics.get(&partition.topic).map(|t| t.id)
+            == self.topics.get(&partition.topic).map(|t| t.id)
     }
     /// The member's preparation of a partition, unless it was meant for an earlier topic or key.
-    pub fn preparation<'a>(&self, m: &'a Member, p: &Partition) -> Option<&'a Preparation> {
-        m.upcoming.get(p).filter(|x| x.state != Readiness::Void && self.is_as_targeted(p))
+    pub fn preparation<'a>(
+        &self,
+        member: &'a Member,
+        partition: &Partition,
+    ) -> Option<&'a Preparation> {
+        member
+            .upcoming
+            .get(partition)
+            .filter(|x| x.state != Readiness::Void && self.is_as_targeted(partition))
     }
     /// Whether the target gives the member this partition.
-    pub fn targets(&self, member: &MemberId, p: &Partition) -> bool {
-        self.target.get(member).is_some_and(|partitions| partitions.contains(p))
+    pub fn targets(&self, member: &MemberId, partition: &Partition) -> bool {
+        self.target.get(member).is_some_and(|partitions| partitions.contains(partition))
     }
     /// The member that works on the partition and has no reason to stop.
-    pub fn working_member(&self, p: &Partition) -> Option<&MemberId> {
-        let owner = self.owners.get(p).filter(|o| o.state == OwnerState::Assigned)?;
-        let m = self.members.get(&owner.member).filter(|m| m.epoch != STATIC_LEAVE_EPOCH)?;
-        let goes_on = self.targets(&owner.member, p)
-            && self.is_as_targeted(p)
-            && self.subscribes(m, &p.topic);
+    pub fn working_member(&self, partition: &Partition) -> Option<&MemberId> {
+        let owner = self.owners.get(partition).filter(|o| o.state == OwnerState::Assigned)?;
+        let member = self.members.get(&owner.member).filter(|m| m.epoch != STATIC_LEAVE_EPOCH)?;
+        let goes_on = self.targets(&owner.member, partition)
+            && self.is_as_targeted(partition)
+            && self.subscribes(member, &partition.topic);
         goes_on.then_some(&owner.member)
     }
     /// Whether a member prepares partitions that move to it.

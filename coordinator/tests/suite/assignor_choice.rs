@@ -4,7 +4,7 @@
 use crate::common::*;
 
 fn join_with_assignor(
-    m: &HttpMember,
+    member: &HttpMember,
     assignor: &str,
     rack: Option<&str>,
     capacity: Option<u32>,
@@ -13,7 +13,7 @@ fn join_with_assignor(
         assignor: Some(assignor.into()),
         rack: rack.map(String::from),
         capacity,
-        ..m.join_request()
+        ..member.join_request()
     }
 }
 

@@ -111,8 +111,8 @@ fn spread(sizes: impl Iterator<Item = usize> + Clone) -> usize {
 fn owners(a: &Assignment) -> BTreeMap<&Partition, &MemberId> {
     a.iter().flat_map(|(m, ps)| ps.iter().map(move |p| (p, m))).collect()
 }
-fn near(input: &AssignmentInput, m: &MemberId, p: &Partition) -> bool {
-    match (input.racks.get(m), input.zones.get(p)) {
+fn near(input: &AssignmentInput, member_id: &MemberId, partition: &Partition) -> bool {
+    match (input.racks.get(member_id), input.zones.get(partition)) {
         (Some(rack), Some(zones)) => zones.is_empty() || zones.contains(rack),
         _ => true,
     }

@@ -164,10 +164,10 @@ fn delete_leftover(w: &mut ShardHarness) {
 }
 
 /// Sends a heartbeat every second.
-fn work(w: &mut ShardHarness, m: &mut HttpMember, seconds: u64) {
+fn work(w: &mut ShardHarness, member: &mut HttpMember, seconds: u64) {
     for _ in 0..seconds {
         w.advance(1_000);
-        w.renew(m);
+        w.renew(member);
     }
 }
 

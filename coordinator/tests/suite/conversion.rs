@@ -12,7 +12,7 @@ mod upgrade;
 use crate::common::*;
 
 /// A heartbeat of Kafka's consumer protocol. `owned` contains partitions of topic t.
-pub(crate) fn consumer_request(m: &str, epoch: Epoch, owned: Option<&[i32]>) -> Command {
+pub(crate) fn consumer_request(member: &str, epoch: Epoch, owned: Option<&[i32]>) -> Command {
     let joins = epoch == 0;
     let by_id = |ps: &[i32]| match ps {
         [] => PartitionsById::new(),
@@ -20,7 +20,7 @@ pub(crate) fn consumer_request(m: &str, epoch: Epoch, owned: Option<&[i32]>) -> 
     };
     Command::ConsumerGroupHeartbeat(Box::new(ConsumerHeartbeat {
         version: 1,
-        member: m.into(),
+        member: member.into(),
         epoch,
         rebalance_timeout_ms: if joins { 20_000 } else { -1 },
         subscribed_topics: joins.then(|| ["t".into()].into()),
@@ -29,8 +29,8 @@ pub(crate) fn consumer_request(m: &str, epoch: Epoch, owned: Option<&[i32]>) -> 
     }))
 }
 /// The same for a static member with instance id i. It reports no partitions.
-fn static_member_request(m: &str, epoch: Epoch) -> Command {
-    let Command::ConsumerGroupHeartbeat(h) = consumer_request(m, epoch, Some(&[])) else {
+fn static_member_request(member: &str, epoch: Epoch) -> Command {
+    let Command::ConsumerGroupHeartbeat(h) = consumer_request(member, epoch, Some(&[])) else {
         unreachable!()
     };
     Command::ConsumerGroupHeartbeat(Box::new(ConsumerHeartbeat {
@@ -40,11 +40,11 @@ fn static_member_request(m: &str, epoch: Epoch) -> Command {
 }
 fn consumer_heartbeat(
     w: &mut ShardHarness,
-    m: &str,
+    member: &str,
     epoch: Epoch,
     owned: Option<&[i32]>,
 ) -> ConsumerView {
-    match w.request(consumer_request(m, epoch, owned)) {
+    match w.request(consumer_request(member, epoch, owned)) {
         Ok(Response::ConsumerGroupHeartbeat(v)) => v,
         other => panic!("{other:?}"),
     }

@@ -35,14 +35,14 @@ fn start(case: Case) -> (ShardHarness, HttpMember, HttpMember) {
     (w, a, b)
 }
 
-fn declare(w: &mut ShardHarness, m: &HttpMember) -> Result<Response, GroupError> {
-    w.request(Command::DeclareDead { member: m.id.clone(), incarnation: m.incarnation })
+fn declare(w: &mut ShardHarness, member: &HttpMember) -> Result<Response, GroupError> {
+    w.request(Command::DeclareDead { member: member.id.clone(), incarnation: member.incarnation })
 }
 
 #[track_caller]
-fn assert_refused_for(w: &mut ShardHarness, m: &HttpMember, ms: u64) {
+fn assert_refused_for(w: &mut ShardHarness, member: &HttpMember, ms: u64) {
     let before = w.group().clone();
-    match declare(w, m) {
+    match declare(w, member) {
         Err(GroupError::MayBeAlive { remaining_ms, .. }) => assert_eq!(remaining_ms, ms),
         other => panic!("{other:?}"),
     }

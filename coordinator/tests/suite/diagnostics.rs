@@ -13,8 +13,8 @@ fn causes(w: &ShardHarness) -> Vec<&str> {
     w.history.values().map(|r| r.cause.as_str()).collect()
 }
 
-fn notices(v: &HeartbeatView) -> Vec<String> {
-    v.notices.iter().map(ToString::to_string).collect()
+fn notices(view: &HeartbeatView) -> Vec<String> {
+    view.notices.iter().map(ToString::to_string).collect()
 }
 
 /// What an operator asks for while the members of a group may still run.

@@ -2,8 +2,8 @@
 
 use crate::common::*;
 
-fn drain(w: &mut ShardHarness, d: Drain) -> Result<Vec<MemberId>, GroupError> {
-    w.request(Command::Drain(d)).map(|r| match r {
+fn drain(w: &mut ShardHarness, drain: Drain) -> Result<Vec<MemberId>, GroupError> {
+    w.request(Command::Drain(drain)).map(|r| match r {
         Response::Drained { members } => members,
         other => panic!("unexpected response to a drain: {other:?}"),
     })

@@ -2,17 +2,17 @@
 
 use crate::common::*;
 
-fn request(h: Heartbeat) -> Request {
-    to_group(Command::Heartbeat(h))
+fn request(heartbeat: Heartbeat) -> Request {
+    to_group(Command::Heartbeat(heartbeat))
 }
-fn kafka_request(h: ConsumerHeartbeat) -> Request {
-    to_group(Command::ConsumerGroupHeartbeat(Box::new(h)))
+fn kafka_request(heartbeat: ConsumerHeartbeat) -> Request {
+    to_group(Command::ConsumerGroupHeartbeat(Box::new(heartbeat)))
 }
 fn to_group(command: Command) -> Request {
     Request::new("g".into(), command)
 }
-fn fast_path(w: &mut ShardHarness, r: &Request) -> Option<Response> {
-    w.shard.try_fast_heartbeat(r, w.now)
+fn fast_path(w: &mut ShardHarness, request: &Request) -> Option<Response> {
+    w.shard.try_fast_heartbeat(request, w.now)
 }
 
 #[test]

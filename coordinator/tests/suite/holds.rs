@@ -133,8 +133,8 @@ fn removed_kafka_member_frees_and_removed_http_member_holds_its_partitions() {
     assert_eq!(h.owned.len(), 2, "freed immediately");
 }
 
-fn leave_static(w: &mut ShardHarness, m: &HttpMember) {
-    let Command::Leave(leave) = m.leave_request() else { panic!("a leave") };
+fn leave_static(w: &mut ShardHarness, member: &HttpMember) {
+    let Command::Leave(leave) = member.leave_request() else { panic!("a leave") };
     assert_eq!(w.request(Command::Leave(Leave { is_static: true, ..leave })), Ok(Response::Left));
 }
 

@@ -18,28 +18,32 @@ pub fn change(add: &[&str], remove: &[&str]) -> KeysChange {
     }
 }
 
-pub fn send(h: &mut ShardHarness, change: KeysChange) -> Result<KeysChangeView, GroupError> {
-    match h.request(Command::Keys(KeysCommand::Change(change)))? {
+pub fn send(harness: &mut ShardHarness, change: KeysChange) -> Result<KeysChangeView, GroupError> {
+    match harness.request(Command::Keys(KeysCommand::Change(change)))? {
         Response::KeysChanged(view) => Ok(view),
         other => panic!("{other:?}"),
     }
 }
 
-pub fn partition(h: &ShardHarness, name: &str) -> Partition {
-    key_partition(h.group().keys.as_ref().unwrap().find(&name.into()).unwrap().0)
+pub fn partition(harness: &ShardHarness, name: &str) -> Partition {
+    key_partition(harness.group().keys.as_ref().unwrap().find(&name.into()).unwrap().0)
 }
 
-fn names(h: &ShardHarness, m: &HttpMember) -> Vec<String> {
-    let mut names: Vec<_> = m.owned.iter().map(|p| h.group().label(p)).collect();
+fn names(harness: &ShardHarness, member: &HttpMember) -> Vec<String> {
+    let mut names: Vec<_> = member.owned.iter().map(|p| harness.group().label(p)).collect();
     names.sort();
     names
 }
 
-pub fn commit(h: &mut ShardHarness, m: &HttpMember, name: &str) -> Result<Response, GroupError> {
-    let token = h.group().owners[&partition(h, name)].token;
+pub fn commit(
+    harness: &mut ShardHarness,
+    member: &HttpMember,
+    name: &str,
+) -> Result<Response, GroupError> {
+    let token = harness.group().owners[&partition(harness, name)].token;
     let offset = CommitOffset { token, ..commit_offset(KEYS_TOPIC, 0, 7) };
-    let Command::Commit(commit) = m.commit_request(1, vec![offset]) else { unreachable!() };
-    h.request(Command::Keys(KeysCommand::Commit { keys: vec![name.into()], commit }))
+    let Command::Commit(commit) = member.commit_request(1, vec![offset]) else { unreachable!() };
+    harness.request(Command::Keys(KeysCommand::Commit { keys: vec![name.into()], commit }))
 }
 
 /// A group with these keys and one member that owns them.

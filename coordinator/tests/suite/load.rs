@@ -39,8 +39,8 @@ impl Team {
         m.apply(&self.w.heartbeat(join).unwrap());
         self.members.push(m);
     }
-    fn report(&self, m: &HttpMember) -> LoadReport {
-        let values = m.owned.iter().map(|p| (p.clone(), self.loads[p.partition as usize]));
+    fn report(&self, member: &HttpMember) -> LoadReport {
+        let values = member.owned.iter().map(|p| (p.clone(), self.loads[p.partition as usize]));
         LoadReport { unit: self.unit, values: values.collect(), rest: 0.0 }
     }
     fn run(&mut self, ms: u64) {

@@ -10,8 +10,8 @@ fn empty_metadata() -> Metadata {
     Metadata { feature_level: FeatureLevel::NEWEST, ..Metadata::default() }
 }
 
-fn declare(m: &mut Metadata, name: &str, partitions: i32) -> Result<u64, MetaError> {
-    m.apply(&MetaCommand::DeclareTopic { name: name.into(), partitions, id_if_new: 7 })
+fn declare(metadata: &mut Metadata, name: &str, partitions: i32) -> Result<u64, MetaError> {
+    metadata.apply(&MetaCommand::DeclareTopic { name: name.into(), partitions, id_if_new: 7 })
 }
 
 #[test]

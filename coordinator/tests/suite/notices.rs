@@ -2,8 +2,8 @@
 
 use crate::common::*;
 
-fn ignored(v: &HeartbeatView) -> bool {
-    v.notices.iter().any(|n| matches!(n, Notice::MetadataIgnored { .. }))
+fn ignored(view: &HeartbeatView) -> bool {
+    view.notices.iter().any(|n| matches!(n, Notice::MetadataIgnored { .. }))
 }
 
 /// The second join was sent before the response to the first one, so it counts as a retry.

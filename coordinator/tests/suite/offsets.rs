@@ -40,8 +40,8 @@ fn fetch(
     }
 }
 
-fn token(w: &ShardHarness, p: i32) -> u64 {
-    w.group().owners[&Partition::new("t", p)].token.0
+fn token(w: &ShardHarness, partition: i32) -> u64 {
+    w.group().owners[&Partition::new("t", partition)].token.0
 }
 
 #[test]

@@ -11,19 +11,19 @@ fn start() -> (ShardHarness, HttpMember) {
     start_in(ShardHarness::new(&[]))
 }
 
-fn start_in(mut h: ShardHarness) -> (ShardHarness, HttpMember) {
+fn start_in(mut harness: ShardHarness) -> (ShardHarness, HttpMember) {
     let mut a = HttpMember::new("a", &[KEYS_TOPIC]);
-    send(&mut h, KeysChange { add: [("acme".into(), Some(3))].into(), ..change(&[], &[]) })
+    send(&mut harness, KeysChange { add: [("acme".into(), Some(3))].into(), ..change(&[], &[]) })
         .unwrap();
     let join = Heartbeat { instance_id: Some("i".into()), ..a.join_request() };
-    a.apply(&h.heartbeat(join).unwrap());
-    h.settle(&mut [&mut a]);
-    (h, a)
+    a.apply(&harness.heartbeat(join).unwrap());
+    harness.settle(&mut [&mut a]);
+    (harness, a)
 }
 
-fn removed(h: &mut ShardHarness) -> Vec<(u32, Option<i64>)> {
+fn removed(harness: &mut ShardHarness) -> Vec<(u32, Option<i64>)> {
     let list = KeysCommand::ListRemoved { prefix: "ac".into(), first: "".into(), limit: 9 };
-    let Ok(Response::RemovedKeys(keys)) = h.request(Command::Keys(list)) else { panic!() };
+    let Ok(Response::RemovedKeys(keys)) = harness.request(Command::Keys(list)) else { panic!() };
     keys.iter().map(|key| (key.weight, key.offset)).collect()
 }
 

@@ -24,13 +24,13 @@ fn slow_start_in(mut w: ShardHarness) -> (ShardHarness, KafkaMember, KafkaMember
     (w, a, b)
 }
 
-fn empty_report(m: &KafkaMember) -> ConsumerHeartbeat {
-    ConsumerHeartbeat { owned: Some(PartitionsById::new()), ..m.heartbeat() }
+fn empty_report(member: &KafkaMember) -> ConsumerHeartbeat {
+    ConsumerHeartbeat { owned: Some(PartitionsById::new()), ..member.heartbeat() }
 }
 
 /// The numbers of `a`'s assigned and pending partitions after a heartbeat.
-fn after(w: &mut ShardHarness, h: ConsumerHeartbeat) -> (usize, usize) {
-    w.kafka_heartbeat(h).expect("the heartbeat is accepted");
+fn after(w: &mut ShardHarness, heartbeat: ConsumerHeartbeat) -> (usize, usize) {
+    w.kafka_heartbeat(heartbeat).expect("the heartbeat is accepted");
     (w.member("a").assigned.len(), w.member("a").pending.len())
 }
 

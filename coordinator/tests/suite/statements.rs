@@ -18,26 +18,26 @@ pub fn members<const N: usize>(ids: [&str; N], partitions: i32) -> (ShardHarness
 }
 
 /// The next heartbeat of a client that makes statements.
-pub fn states(m: &HttpMember) -> Heartbeat {
-    Heartbeat { obeys_taken: true, ..m.heartbeat_request() }
+pub fn states(member: &HttpMember) -> Heartbeat {
+    Heartbeat { obeys_taken: true, ..member.heartbeat_request() }
 }
-fn leaves(m: &HttpMember) -> Heartbeat {
-    Heartbeat { leaving_ms: Some(25_000), ..states(m) }
+fn leaves(member: &HttpMember) -> Heartbeat {
+    Heartbeat { leaving_ms: Some(25_000), ..states(member) }
 }
-fn gives_up(m: &HttpMember, p: &Partition) -> Heartbeat {
-    Heartbeat { give_up: [(p.clone(), "it fails".into())].into(), ..states(m) }
+fn gives_up(member: &HttpMember, partition: &Partition) -> Heartbeat {
+    Heartbeat { give_up: [(partition.clone(), "it fails".into())].into(), ..states(member) }
 }
 /// The heartbeat of a member that still uses these partitions, and has seen this revision.
-fn uses(h: Heartbeat, owned: &BTreeSet<Partition>, v: &HeartbeatView) -> Heartbeat {
+fn uses(heartbeat: Heartbeat, owned: &BTreeSet<Partition>, view: &HeartbeatView) -> Heartbeat {
     Heartbeat {
         owned: Some(owned.clone()),
-        epoch: v.member_epoch,
-        assignment_revision: v.assignment_revision,
-        ..h
+        epoch: view.member_epoch,
+        assignment_revision: view.assignment_revision,
+        ..heartbeat
     }
 }
-fn without(set: &BTreeSet<Partition>, p: &Partition) -> BTreeSet<Partition> {
-    set.iter().filter(|x| *x != p).cloned().collect()
+fn without(set: &BTreeSet<Partition>, partition: &Partition) -> BTreeSet<Partition> {
+    set.iter().filter(|x| *x != partition).cloned().collect()
 }
 /// Heartbeats until the others have what is free.
 pub fn renew_all(w: &mut ShardHarness, members: &mut [&mut HttpMember]) {
@@ -128,18 +128,18 @@ fn a_partition_that_a_member_gives_up_goes_to_another_one_for_ten_minutes() {
 }
 
 /// What the member knows from its own last response.
-fn w_view(m: &HttpMember) -> HeartbeatView {
+fn w_view(member: &HttpMember) -> HeartbeatView {
     HeartbeatView {
-        member: m.id.clone(),
-        member_epoch: m.epoch,
-        group_epoch: m.epoch,
+        member: member.id.clone(),
+        member_epoch: member.epoch,
+        group_epoch: member.epoch,
         accepts_stalled: false,
         withheld: None,
         member_state: MemberState::Stable,
         heartbeat_interval_ms: 0,
         session_timeout_ms: 0,
         lease_ms: 0,
-        assignment_revision: m.revision,
+        assignment_revision: member.revision,
         assignment: None,
         pending_revocation: BTreeSet::new(),
         taken: BTreeSet::new(),

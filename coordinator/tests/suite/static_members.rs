@@ -169,8 +169,8 @@ fn static_http_member_returns_to_its_place() {
     ));
 }
 
-fn with_instance_id(h: Heartbeat) -> Heartbeat {
-    Heartbeat { instance_id: Some("i".into()), ..h }
+fn with_instance_id(heartbeat: Heartbeat) -> Heartbeat {
+    Heartbeat { instance_id: Some("i".into()), ..heartbeat }
 }
 
 fn leave_static(w: &mut ShardHarness, a: &HttpMember) {

@@ -13,19 +13,19 @@ fn two_members_with(assignor: &str) -> (ShardHarness, HttpMember, HttpMember) {
     (w, a, b)
 }
 
-fn join_with(w: &mut ShardHarness, m: &mut HttpMember, change: impl Fn(&mut Heartbeat)) {
-    let mut join = m.join_request();
+fn join_with(w: &mut ShardHarness, member: &mut HttpMember, change: impl Fn(&mut Heartbeat)) {
+    let mut join = member.join_request();
     change(&mut join);
     let v = w.heartbeat(join).expect("the join is accepted");
-    m.apply(&v);
+    member.apply(&v);
 }
 
 /// Sends one heartbeat with changed metadata.
-fn change_metadata(w: &mut ShardHarness, m: &mut HttpMember, change: impl Fn(&mut Heartbeat)) {
-    let mut heartbeat = m.heartbeat_request();
+fn change_metadata(w: &mut ShardHarness, member: &mut HttpMember, change: impl Fn(&mut Heartbeat)) {
+    let mut heartbeat = member.heartbeat_request();
     change(&mut heartbeat);
     let v = w.heartbeat(heartbeat).expect("the heartbeat is accepted");
-    m.apply(&v);
+    member.apply(&v);
 }
 
 /// Lets one minute pass and returns by how much the group epoch rose.

@@ -28,8 +28,8 @@ impl Worker {
         worker.send(w, join);
         worker
     }
-    pub fn send(&mut self, w: &mut ShardHarness, h: Heartbeat) -> HeartbeatView {
-        let v = w.heartbeat(h).expect("accepted");
+    pub fn send(&mut self, w: &mut ShardHarness, heartbeat: Heartbeat) -> HeartbeatView {
+        let v = w.heartbeat(heartbeat).expect("accepted");
         self.member.apply(&v);
         if v.assignment.is_some() {
             self.upcoming = v.upcoming.clone();

@@ -152,15 +152,15 @@ impl<'a> Rule<'a> {
     }
 
     /// The weighted sum of the slopes, as a number that can be sorted.
-    fn pressure(&self, m: u32) -> i64 {
-        (self.slopes[m as usize].iter().sum::<f32>() * 1e6) as i64
+    fn pressure(&self, member: u32) -> i64 {
+        (self.slopes[member as usize].iter().sum::<f32>() * 1e6) as i64
     }
 
-    fn rank(&mut self, m: u32) {
-        let i = m as usize;
+    fn rank(&mut self, member: u32) {
+        let i = member as usize;
         self.slopes[i] = from_fn(|s| slope(self.loads[i][s]) * self.shares.weights[s]);
         if self.members[i].takes && self.counts[i] < self.members[i].max {
-            self.receivers.insert((self.pressure(m), m));
+            self.receivers.insert((self.pressure(member), member));
         }
     }
 
@@ -196,14 +196,14 @@ impl<'a> Rule<'a> {
         best.filter(|x| x.gain <= x.price).collect()
     }
 
-    fn make(&mut self, x: &Move) {
-        self.movable[x.from as usize].retain(|p| *p != x.partition);
-        self.counts[x.from as usize] -= 1;
-        self.counts[x.to as usize] += 1;
-        for (m, sign) in [(x.from, -1.0), (x.to, 1.0)] {
+    fn make(&mut self, planned: &Move) {
+        self.movable[planned.from as usize].retain(|p| *p != planned.partition);
+        self.counts[planned.from as usize] -= 1;
+        self.counts[planned.to as usize] += 1;
+        for (m, sign) in [(planned.from, -1.0), (planned.to, 1.0)] {
             self.receivers.remove(&(self.pressure(m), m));
             let (row, per) =
-                (&self.shares.rows[x.partition], sign / self.members[m as usize].capacity);
+                (&self.shares.rows[planned.partition], sign / self.members[m as usize].capacity);
             self.loads[m as usize].iter_mut().zip(row).for_each(|(u, x)| *u += x * per);
             self.rank(m);
         }

@@ -90,16 +90,16 @@ pub struct Tally<'a> {
 
 impl<'a> Tally<'a> {
     /// An empty tally, and the partitions that have subscribers.
-    pub fn new(c: &Constraints<'a>, proposal: &Proposal) -> (Self, Vec<Part>) {
-        let (g, input, mut tally) = (c.g, c.input, Tally::default());
+    pub fn new(constraints: &Constraints<'a>, proposal: &Proposal) -> (Self, Vec<Part>) {
+        let (g, input, mut tally) = (constraints.group, constraints.input, Tally::default());
         let draining =
             g.members.iter().filter(|(id, m)| m.stays() && !input.subscriptions.contains_key(id));
         for (m, id) in input.subscriptions.keys().chain(draining.map(|(id, _)| id)).enumerate() {
             let traits = Traits {
                 capacity: proposal.costs.capacities.get(m).copied().unwrap_or(0),
                 prepares: g.members.get(id).is_some_and(|m| m.profile.prepares),
-                doubt: c.findings.doubts.get(id).copied(),
-                is_idle: c.findings.idle.contains(id),
+                doubt: constraints.findings.doubts.get(id).copied(),
+                is_idle: constraints.findings.idle.contains(id),
             };
             let room = input.maximums.get(id).copied().unwrap_or(usize::MAX);
             tally.members.push(Candidate { id, traits, room, loads: [0; 2] });
@@ -111,7 +111,7 @@ impl<'a> Tally<'a> {
         let mut parts = Vec::new();
         for (index, p) in id_mapping::partitions(input).enumerate() {
             let Some(wanted) = member(proposal.owners.0[index]) else { continue };
-            let owner = c.owner(&p).map(|id| numbers[id]);
+            let owner = constraints.owner(&p).map(|id| numbers[id]);
             let reserved = owner.filter(|m| is_staged && tally.members[*m].room > 0);
             reserved.into_iter().for_each(|m| tally.members[m].room -= 1);
             let drained = g.serving_member(&p).filter(|(_, m)| m.draining);
@@ -119,9 +119,9 @@ impl<'a> Tally<'a> {
                 previous: member(proposal.spec.previous()[index])
                     .or_else(|| numbers.get(drained?.0).copied()),
                 weight: proposal.costs.weights[index].into(),
-                is_failing: c.failure(&p).is_some(),
-                is_widespread: c.failure(&p).is_some_and(|stall| stall.is_widespread),
-                cohort: c.checkup.health.crashes.cohort(&p, c.checkup.now),
+                is_failing: constraints.failure(&p).is_some(),
+                is_widespread: constraints.failure(&p).is_some_and(|stall| stall.is_widespread),
+                cohort: constraints.checkup.health.crashes.cohort(&p, constraints.checkup.now),
                 p,
                 index,
                 wanted,
@@ -133,55 +133,56 @@ impl<'a> Tally<'a> {
         (tally, parts)
     }
 
-    pub fn has_room(&self, m: usize, unit: Unit) -> bool {
-        room_needed(m, unit) <= self.members[m].room
+    pub fn has_room(&self, member: usize, unit: Unit) -> bool {
+        room_needed(member, unit) <= self.members[member].room
     }
 
     /// The member's load with `extra`, relative to its capacity. Without capacity, any load is above
     /// all others.
-    pub fn cost(&self, m: usize, scale: Scale, extra: Unit) -> u128 {
-        let load = u128::from(self.members[m].loads[scale as usize] + scale.weigh(extra));
-        match u128::from(self.members[m].traits.capacity) {
+    pub fn cost(&self, member: usize, scale: Scale, extra: Unit) -> u128 {
+        let load = u128::from(self.members[member].loads[scale as usize] + scale.weigh(extra));
+        match u128::from(self.members[member].traits.capacity) {
             0 if load > 0 => ABOVE_ALL_COSTS + load,
             capacity => load * COST_SCALE / capacity.max(1),
         }
     }
 
     /// How many of the member's keys are suspected together with the unit.
-    pub fn suspects(&self, m: usize, unit: Unit) -> usize {
-        unit.iter().filter_map(|x| self.suspects.get(&(x.cohort?, m))).sum()
+    pub fn suspects(&self, member: usize, unit: Unit) -> usize {
+        unit.iter().filter_map(|x| self.suspects.get(&(x.cohort?, member))).sum()
     }
 
     /// Adds the unit to the member with `sign` 1, and removes it with -1.
-    pub fn change(&mut self, m: usize, unit: Unit, sign: isize) {
-        let member = &mut self.members[m];
-        member.room = member.room.saturating_add_signed(-sign * room_needed(m, unit) as isize);
+    pub fn change(&mut self, index: usize, unit: Unit, sign: isize) {
+        let member = &mut self.members[index];
+        member.room = member.room.saturating_add_signed(-sign * room_needed(index, unit) as isize);
         for scale in Scale::BOTH {
             let open = self.open[scale as usize].entry(member.traits).or_default();
             let load = &mut member.loads[scale as usize];
-            open.remove(&(*load, m));
+            open.remove(&(*load, index));
             *load = load.saturating_add_signed(sign as i64 * scale.weigh(unit) as i64);
-            open.extend((member.room > 0).then_some((*load, m)));
+            open.extend((member.room > 0).then_some((*load, index)));
         }
         for cohort in unit.iter().filter_map(|x| x.cohort) {
-            let count = self.suspects.entry((cohort, m)).or_default();
+            let count = self.suspects.entry((cohort, index)).or_default();
             *count = count.saturating_add_signed(sign);
         }
     }
 
     /// The members with room that may be the best for a unit: those that it has a tie to, and among those
     /// with the same traits the least loaded, up to the first that has no objection.
-    pub fn candidates(&self, c: &Constraints, unit: Unit) -> Vec<usize> {
+    pub fn candidates(&self, constraints: &Constraints, unit: Unit) -> Vec<usize> {
         let tied = unit.iter().flat_map(|x| [x.previous, x.working, Some(x.wanted)]).flatten();
         let mut found: Vec<usize> = tied.filter(|m| self.has_room(*m, unit)).collect();
         let fits = |m: &usize| {
             self.has_room(*m, unit)
-                && unit.iter().all(|x| c.input.subscribes(self.members[*m].id, &x.p))
+                && unit.iter().all(|x| constraints.input.subscribes(self.members[*m].id, &x.p))
         };
         for open in self.open[Scale::of(unit) as usize].values() {
             for m in open.iter().map(|(_, m)| *m).filter(fits).take(EXAMINED_MAX) {
                 found.push(m);
-                let accepts = unit.iter().all(|x| c.input.accepts(self.members[m].id, &x.p));
+                let accepts =
+                    unit.iter().all(|x| constraints.input.accepts(self.members[m].id, &x.p));
                 if accepts && self.suspects(m, unit) == 0 {
                     break;
                 }
@@ -191,6 +192,6 @@ impl<'a> Tally<'a> {
     }
 }
 
-fn room_needed(m: usize, unit: Unit) -> usize {
-    unit.iter().filter(|x| x.reserved != Some(m)).count()
+fn room_needed(member: usize, unit: Unit) -> usize {
+    unit.iter().filter(|x| x.reserved != Some(member)).count()
 }

@@ -13,17 +13,17 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-pub fn drain(draft: &mut Draft, group: &GroupId, d: &Drain) -> Result<Response, GroupError> {
+pub fn drain(draft: &mut Draft, group: &GroupId, drain: &Drain) -> Result<Response, GroupError> {
     let g = require_consumer_group(draft, group, "a member cannot hand partitions over")?;
-    let members = select_members(g, &d.members, ("racks", &d.racks))?;
+    let members = select_members(g, &drain.members, ("racks", &drain.racks))?;
     require_no_pause(draft, g)?;
     require_current_metadata(draft)?;
-    let changes = |m: &&MemberId| g.members.get(m).is_some_and(|m| m.draining != d.draining);
+    let changes = |m: &&MemberId| g.members.get(m).is_some_and(|m| m.draining != drain.draining);
     let changed: Vec<MemberId> = members.iter().filter(changes).cloned().collect();
     if let Some(first) = changed.first().cloned() {
-        let action = if d.draining { "drains" } else { "no longer drains" };
+        let action = if drain.draining { "drains" } else { "no longer drains" };
         let cause = format!("{} {action} {}", draft.administrator(), list_members(&changed));
-        draft.add_record(Record::Draining { members: changed, draining: d.draining });
+        draft.add_record(Record::Draining { members: changed, draining: drain.draining });
         start_rebalance(draft, group, HistoryKind::Draining, cause, Some(&first));
         update_target(draft);
     }
@@ -32,18 +32,18 @@ pub fn drain(draft: &mut Draft, group: &GroupId, d: &Drain) -> Result<Response, 
 
 /// The members with these ids and those in these racks. Racks come with the name of their field.
 pub fn select_members(
-    g: &Group,
+    group: &Group,
     ids: &BTreeSet<MemberId>,
     (field, racks): (&str, &BTreeSet<String>),
 ) -> Result<Vec<MemberId>, GroupError> {
-    if let Some(m) = ids.iter().find(|m| !g.members.contains_key(*m)) {
-        return Err(unknown_member(m));
+    if let Some(member) = ids.iter().find(|m| !group.members.contains_key(*m)) {
+        return Err(unknown_member(member));
     }
-    let used: BTreeSet<&String> = g.members.values().filter_map(|m| m.rack.as_ref()).collect();
+    let used: BTreeSet<&String> = group.members.values().filter_map(|m| m.rack.as_ref()).collect();
     if let Some(rack) = racks.iter().find(|r| !used.contains(r)) {
         return invalid(field, format!("no member of the group is in rack {rack}"));
     }
     let in_rack = |rack: &Option<String>| rack.as_ref().is_some_and(|r| racks.contains(r));
-    let selected = g.members.iter().filter(|(id, m)| ids.contains(*id) || in_rack(&m.rack));
+    let selected = group.members.iter().filter(|(id, m)| ids.contains(*id) || in_rack(&m.rack));
     Ok(selected.map(|(id, _)| id.clone()).collect())
 }

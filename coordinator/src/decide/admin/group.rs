@@ -43,8 +43,8 @@ pub fn delete_group(
         return Err(GroupError::GroupHasKeys { count: g.keys_count() as u64 });
     }
     for id in left {
-        let Some(m) = draft.member(&id) else { continue };
-        let removal = Removal::stopped(m);
+        let Some(member) = draft.member(&id) else { continue };
+        let removal = Removal::stopped(member);
         remove_member(draft, &id, removal);
     }
     draft.add_record(Record::Deleted);

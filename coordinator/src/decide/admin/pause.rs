@@ -63,9 +63,9 @@ fn end_pause(draft: &mut Draft, cause: String) {
 }
 
 /// Refuses a request that needs a new target now.
-pub fn require_no_pause(draft: &Draft, g: &Group) -> Result<(), GroupError> {
+pub fn require_no_pause(draft: &Draft, group: &Group) -> Result<(), GroupError> {
     let remaining_ms = |p: Pause| p.remaining_ms(draft.context.wall_us / 1_000);
-    match g.pause.map(remaining_ms) {
+    match group.pause.map(remaining_ms) {
         Some(remaining_ms) => Err(GroupError::RebalancingPaused { remaining_ms }),
         None => Ok(()),
     }

@@ -23,14 +23,14 @@ use std::collections::BTreeMap;
 /// Compares the current owners with the target that the group would get after the changes.
 pub fn plan(
     group: &GroupId,
-    g: &Group,
+    stored_group: &Group,
     default_assignor: &str,
     image: &Metadata,
     changes: &PlanChanges,
     partitions_max: u64,
     load: &Measurements,
 ) -> Result<PlanView, GroupError> {
-    let application = match g.kind() {
+    let application = match stored_group.kind() {
         GroupKind::Consumer => None,
         GroupKind::Streams(s) => Some(s),
         GroupKind::Classic(_) => {
@@ -38,25 +38,28 @@ pub fn plan(
             return Err(GroupError::ClassicGroup { group: group.clone(), consequence });
         }
     };
-    if g.members.is_empty() {
+    if stored_group.members.is_empty() {
         return Err(GroupError::EmptyGroup { group: group.clone() });
     }
-    if image.revision < g.metadata_revision {
-        return Err(GroupError::Loading { have: image.revision, need: g.metadata_revision });
+    if image.revision < stored_group.metadata_revision {
+        return Err(GroupError::Loading {
+            have: image.revision,
+            need: stored_group.metadata_revision,
+        });
     }
     let check_size = |topics: &BTreeMap<TopicName, TopicMetadata>| {
-        let max = partitions_max.max(footprint::partitions(g));
+        let max = partitions_max.max(footprint::partitions(stored_group));
         let fits = topics.values().map(|t| t.partitions as u64).sum::<u64>() <= max;
         let limit = "partitions of a plan".into();
         if fits { Ok(()) } else { Err(GroupError::LimitReached { limit, max }) }
     };
     if let Some(s) = application {
-        check_size(&g.topics)?;
-        return plan_tasks(g, s, changes);
+        check_size(&stored_group.topics)?;
+        return plan_tasks(stored_group, s, changes);
     }
-    let topics = planned_topics(g, image, changes)?;
+    let topics = planned_topics(stored_group, image, changes)?;
     check_size(&topics)?;
-    let mut planned = without_members(g, changes)?;
+    let mut planned = without_members(stored_group, changes)?;
     let subscribed = planned.subscribed_topics();
     planned.topics = topics.clone();
     planned.topics.retain(|t, _| subscribed.contains(t));
@@ -69,7 +72,7 @@ pub fn plan(
         final_target(assignor, &planned, image, load)
             .map_err(|reason| GroupError::Unavailable { reason })?
     };
-    let (moves, members) = compare(g, &target, g.partitions_in(&topics));
+    let (moves, members) = compare(stored_group, &target, stored_group.partitions_in(&topics));
     Ok(PlanView {
         assignor: assignor.into(),
         partitions: topics.values().map(|t| t.partitions as u64).sum(),
@@ -81,7 +84,11 @@ pub fn plan(
 }
 
 /// The plan for a Kafka Streams application. Its assignor and its topics cannot change.
-fn plan_tasks(g: &Group, s: &StreamsGroup, changes: &PlanChanges) -> Result<PlanView, GroupError> {
+fn plan_tasks(
+    group: &Group,
+    streams: &StreamsGroup,
+    changes: &PlanChanges,
+) -> Result<PlanView, GroupError> {
     for (field, is_set) in
         [("partitions", !changes.partitions.is_empty()), ("assignor", changes.assignor.is_some())]
     {
@@ -90,18 +97,18 @@ fn plan_tasks(g: &Group, s: &StreamsGroup, changes: &PlanChanges) -> Result<Plan
             return Err(GroupError::Invalid { field: field.into(), detail });
         }
     }
-    let planned = without_members(g, changes)?;
+    let planned = without_members(group, changes)?;
     let target = match planned.members.is_empty() {
         true => Targets::new(),
-        false => next_tasks(&planned, s, None)
+        false => next_tasks(&planned, streams, None)
             .into_iter()
             .map(|(id, (active, _))| (id, active.into_iter().collect()))
             .collect(),
     };
-    let (moves, members) = compare(g, &target, g.partitions_in(&g.topics));
+    let (moves, members) = compare(group, &target, group.partitions_in(&group.topics));
     Ok(PlanView {
         assignor: ASSIGNOR.into(),
-        partitions: g.topics.values().map(|t| t.partitions as u64).sum(),
+        partitions: group.topics.values().map(|t| t.partitions as u64).sum(),
         moves,
         members,
         moves_left: false,
@@ -111,17 +118,17 @@ fn plan_tasks(g: &Group, s: &StreamsGroup, changes: &PlanChanges) -> Result<Plan
 
 /// Compares the owners of these partitions with a target.
 fn compare(
-    g: &Group,
+    group: &Group,
     target: &Targets,
     partitions: impl Iterator<Item = Partition>,
 ) -> (Vec<Moved>, Vec<PlannedMember>) {
     let mut next: BTreeMap<&Partition, &MemberId> =
         target.iter().flat_map(|(m, set)| set.iter().map(move |p| (p, m))).collect();
     let mut counts: BTreeMap<&MemberId, (u64, u64)> =
-        g.members.keys().map(|m| (m, (0, 0))).collect();
+        group.members.keys().map(|m| (m, (0, 0))).collect();
     let mut moves = Vec::new();
     for partition in partitions {
-        let (from, to) = (g.owners.get(&partition).map(|o| &o.member), next.remove(&partition));
+        let (from, to) = (group.owners.get(&partition).map(|o| &o.member), next.remove(&partition));
         if let Some((before, _)) = from.and_then(|m| counts.get_mut(m)) {
             *before += 1;
         }
@@ -129,7 +136,7 @@ fn compare(
             *after += 1;
         }
         if from != to {
-            moves.push(Moved::new(g, &partition, from, to));
+            moves.push(Moved::new(group, &partition, from, to));
         }
     }
     let members = counts
@@ -142,12 +149,12 @@ fn compare(
 /// The subscribed topics with the planned numbers of partitions. A topic that does not exist yet
 /// can be planned too.
 fn planned_topics(
-    g: &Group,
+    group: &Group,
     image: &Metadata,
     changes: &PlanChanges,
 ) -> Result<BTreeMap<TopicName, TopicMetadata>, GroupError> {
-    let subscribed = g.subscribed_topics();
-    let mut topics = current_topics(g, image);
+    let subscribed = group.subscribed_topics();
+    let mut topics = current_topics(group, image);
     for (topic, partitions) in &changes.partitions {
         let invalid = |detail: String| GroupError::Invalid { field: "partitions".into(), detail };
         if topic.is_keys() {
@@ -169,9 +176,9 @@ fn planned_topics(
 }
 
 /// A copy of the group without the members that are gone.
-fn without_members(g: &Group, changes: &PlanChanges) -> Result<Group, GroupError> {
-    let gone = select_members(g, &changes.without, ("without_racks", &changes.without_racks))?;
-    let mut planned = g.clone();
+fn without_members(group: &Group, changes: &PlanChanges) -> Result<Group, GroupError> {
+    let gone = select_members(group, &changes.without, ("without_racks", &changes.without_racks))?;
+    let mut planned = group.clone();
     for id in &gone {
         planned.members.remove(id);
         planned.target.remove(id);

@@ -9,34 +9,39 @@ use std::sync::Arc;
 
 /// Checks that the member exists and that the instance id, if any, belongs to it.
 pub fn validate_member(
-    c: &ClassicGroup,
+    classic: &ClassicGroup,
     member: &MemberId,
     instance_id: Option<&InstanceId>,
 ) -> Result<(), ClassicCode> {
-    check_instance(&c.static_members, member, instance_id).map_err(|wrong| wrong.classic_code())?;
-    if c.members.contains_key(member) { Ok(()) } else { Err(ClassicCode::UnknownMemberId) }
+    check_instance(&classic.static_members, member, instance_id)
+        .map_err(|wrong| wrong.classic_code())?;
+    if classic.members.contains_key(member) { Ok(()) } else { Err(ClassicCode::UnknownMemberId) }
 }
 
 /// All members with their metadata for the generation's strategy, from which the assigning member
 /// computes the assignment.
-pub fn generation_members(c: &ClassicGroup) -> Vec<GenerationMember> {
-    let protocol = c.protocol.as_deref().unwrap_or("");
+pub fn generation_members(classic: &ClassicGroup) -> Vec<GenerationMember> {
+    let protocol = classic.protocol.as_deref().unwrap_or("");
     let one = |(id, m): (&MemberId, &Arc<ClassicMember>)| GenerationMember {
         member: id.clone(),
         instance_id: m.instance_id.clone(),
         metadata: m.metadata(protocol).cloned().unwrap_or_default(),
     };
-    c.members.iter().map(one).collect()
+    classic.members.iter().map(one).collect()
 }
 
 /// The response to a join.
-pub fn joined(c: &ClassicGroup, id: &MemberId, members: Vec<GenerationMember>) -> ClassicResponse {
+pub fn joined(
+    classic: &ClassicGroup,
+    id: &MemberId,
+    members: Vec<GenerationMember>,
+) -> ClassicResponse {
     ClassicResponse::Joined(Box::new(JoinedGeneration {
         member: id.clone(),
-        generation: c.generation,
-        protocol_type: c.protocol_type.clone(),
-        protocol: c.protocol.clone(),
-        assigning_member: c.assigning_member.clone().unwrap_or_default(),
+        generation: classic.generation,
+        protocol_type: classic.protocol_type.clone(),
+        protocol: classic.protocol.clone(),
+        assigning_member: classic.assigning_member.clone().unwrap_or_default(),
         skip_assignment: false,
         members,
     }))

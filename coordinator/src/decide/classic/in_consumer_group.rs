@@ -65,35 +65,37 @@ fn refused<T>(code: ClassicCode, member: Option<&MemberId>) -> Result<T, GroupEr
     Err(GroupError::Classic { code, member: member.cloned() })
 }
 
-fn join(draft: &mut Draft, group: &GroupId, j: &JoinGroup) -> Result<Response, GroupError> {
+fn join(draft: &mut Draft, group: &GroupId, join: &JoinGroup) -> Result<Response, GroupError> {
     let (limits, g) = (draft.context.limits, require_group(draft, group)?);
-    let first = j.member.as_str().is_empty();
-    let named = if first { None } else { Some(&j.member) };
-    if !limits.classic.allows_session(j.session_timeout_ms) {
+    let first = join.member.as_str().is_empty();
+    let named = if first { None } else { Some(&join.member) };
+    if !limits.classic.allows_session(join.session_timeout_ms) {
         return refused(ClassicCode::InvalidSessionTimeout, named);
     }
     if limits.classic.migration == MigrationPolicy::Disabled {
         return refused(ClassicCode::InconsistentGroupProtocol, None);
     }
     // A returning or replacing process does not make the group larger.
-    let holder = j.instance_id.as_ref().filter(|_| first).and_then(|i| g.instances.get(i));
-    if g.members.len() >= limits.members_max && !g.members.contains_key(holder.unwrap_or(&j.member))
+    let holder = join.instance_id.as_ref().filter(|_| first).and_then(|i| g.instances.get(i));
+    if g.members.len() >= limits.members_max
+        && !g.members.contains_key(holder.unwrap_or(&join.member))
     {
         return refused(ClassicCode::GroupMaxSizeReached, None);
     }
-    let Some((protocol, subscription)) = matching_protocol(g, j) else {
+    let Some((protocol, subscription)) = matching_protocol(g, join) else {
         return refused(ClassicCode::InconsistentGroupProtocol, None);
     };
-    let id = if first { MemberId::generate(&j.client_id, j.random) } else { j.member.clone() };
-    if first && j.instance_id.is_none() && j.version >= 4 {
+    let id =
+        if first { MemberId::generate(&join.client_id, join.random) } else { join.member.clone() };
+    if first && join.instance_id.is_none() && join.version >= 4 {
         return refused(ClassicCode::MemberIdRequired, Some(&id));
     }
     let (regexes, subscribed) = (RegexSnapshot::of(draft), previously_subscribed_topics(draft));
-    let (before, replaces_consumer) = admit(draft, group, j, &id)?;
-    update_classic_metadata(draft, &id, j);
+    let (before, replaces_consumer) = admit(draft, group, join, &id)?;
+    update_classic_metadata(draft, &id, join);
     // A classic member starts no partitions between its join and its sync, so the join is exact.
     reconcile::reports::mark_seen(draft, &id, |_, _, _| true);
-    let new = stated_metadata(j, &subscription).apply_to(&before);
+    let new = stated_metadata(join, &subscription).apply_to(&before);
     let change = update_member_metadata(draft, &id, &before, &new)?;
     if replaces_consumer && conversion::can_downgrade(draft) {
         return Ok(join_and_downgrade(draft, group, &id, protocol, &subscription, change));
@@ -112,7 +114,7 @@ fn join(draft: &mut Draft, group: &GroupId, j: &JoinGroup) -> Result<Response, G
     draft.effects.extend([
         Effect::Cancel(Timer::ExpireMemberJoin { member: id.clone() }),
         Effect::RenewSession(id.clone()),
-        Effect::Arm(Timer::ExpireMemberSync { member: id.clone() }, j.rebalance_timeout_ms),
+        Effect::Arm(Timer::ExpireMemberSync { member: id.clone() }, join.rebalance_timeout_ms),
     ]);
     Ok(joined(draft, id, protocol))
 }
@@ -165,16 +167,19 @@ fn join_and_downgrade(
 /// The member's first strategy and its subscription. None if the member cannot join: it must be a
 /// consumer and share a strategy with all classic members, so that the group can become a classic
 /// one again.
-fn matching_protocol(g: &Group, j: &JoinGroup) -> Option<(String, ConsumerProtocolSubscription)> {
+fn matching_protocol(
+    group: &Group,
+    join: &JoinGroup,
+) -> Option<(String, ConsumerProtocolSubscription)> {
     let classic: Vec<&ClassicMemberMetadata> =
-        g.members.values().filter_map(|m| m.as_classic()).collect();
+        group.members.values().filter_map(|m| m.as_classic()).collect();
     let shared = |name: &String| classic.iter().all(|c| c.protocols.iter().any(|(n, _)| n == name));
-    if j.protocol_type != CONSUMER_PROTOCOL_TYPE
-        || !j.protocols.iter().any(|(name, _)| shared(name))
+    if join.protocol_type != CONSUMER_PROTOCOL_TYPE
+        || !join.protocols.iter().any(|(name, _)| shared(name))
     {
         return None;
     }
-    let (name, bytes) = j.protocols.first()?;
+    let (name, bytes) = join.protocols.first()?;
     Some((name.clone(), ConsumerProtocolSubscription::decode(&bytes.0).ok()?))
 }
 
@@ -183,21 +188,21 @@ fn matching_protocol(g: &Group, j: &JoinGroup) -> Option<(String, ConsumerProtoc
 fn admit(
     draft: &mut Draft,
     group: &GroupId,
-    j: &JoinGroup,
+    join: &JoinGroup,
     id: &MemberId,
 ) -> Result<(MemberMetadata, bool), GroupError> {
     let g = require_group(draft, group)?;
-    let holder = j.instance_id.as_ref().and_then(|i| g.instances.get(i));
-    match (&j.instance_id, holder, j.member.as_str().is_empty()) {
+    let holder = join.instance_id.as_ref().and_then(|i| g.instances.get(i));
+    match (&join.instance_id, holder, join.member.as_str().is_empty()) {
         (Some(_), None, false) => return refused(ClassicCode::UnknownMemberId, None),
         (Some(_), Some(holder), false) if holder != id => {
             return refused(ClassicCode::FencedInstanceId, None);
         }
         (Some(instance), Some(holder), true) => {
-            let (old, m) = (holder.clone(), &g.members[holder]);
-            let has_left = m.epoch == STATIC_LEAVE_EPOCH;
-            if m.is_kafka() {
-                let (before, consumer) = (MemberMetadata::of(m), !m.is_classic());
+            let (old, member) = (holder.clone(), &g.members[holder]);
+            let has_left = member.epoch == STATIC_LEAVE_EPOCH;
+            if member.is_kafka() {
+                let (before, consumer) = (MemberMetadata::of(member), !member.is_classic());
                 if !has_left {
                     draft.add_record(Record::StaticMemberLeft { member: old.clone() });
                 }
@@ -212,27 +217,27 @@ fn admit(
                 });
             }
             replace_http_member(draft, &old, id);
-            record_kafka_join(draft, id, j.instance_id.as_ref(), j.session_timeout_ms);
+            record_kafka_join(draft, id, join.instance_id.as_ref(), join.session_timeout_ms);
             return Ok((MemberMetadata::default(), true));
         }
         (None, ..) | (Some(_), ..) => {}
     }
-    if let Some(m) = g.members.get(id) {
-        return if !m.is_kafka() {
+    if let Some(member) = g.members.get(id) {
+        return if !member.is_kafka() {
             refused(ClassicCode::UnknownMemberId, None)
         } else {
-            Ok((MemberMetadata::of(m), false))
+            Ok((MemberMetadata::of(member), false))
         };
     }
-    record_kafka_join(draft, id, j.instance_id.as_ref(), j.session_timeout_ms);
+    record_kafka_join(draft, id, join.instance_id.as_ref(), join.session_timeout_ms);
     Ok((MemberMetadata::default(), false))
 }
 
 /// Records the classic metadata and the session timeout of a member, if they changed.
-fn update_classic_metadata(draft: &mut Draft, id: &MemberId, j: &JoinGroup) {
+fn update_classic_metadata(draft: &mut Draft, id: &MemberId, join: &JoinGroup) {
     let metadata = ClassicMemberMetadata {
-        session_timeout_ms: j.session_timeout_ms,
-        protocols: j.protocols.clone(),
+        session_timeout_ms: join.session_timeout_ms,
+        protocols: join.protocols.clone(),
     };
     if draft.member(id).is_some_and(|m| m.as_classic() != Some(&metadata)) {
         draft.add_record(Record::Classic(Box::new(ClassicRecord::MemberProtocolChanged {
@@ -240,18 +245,21 @@ fn update_classic_metadata(draft: &mut Draft, id: &MemberId, j: &JoinGroup) {
             metadata: Some(metadata),
         })));
     }
-    set_session_timeout(draft, id, j.session_timeout_ms);
+    set_session_timeout(draft, id, join.session_timeout_ms);
 }
 
-fn stated_metadata(j: &JoinGroup, s: &ConsumerProtocolSubscription) -> MetadataUpdate {
+fn stated_metadata(
+    join: &JoinGroup,
+    subscription: &ConsumerProtocolSubscription,
+) -> MetadataUpdate {
     MetadataUpdate {
-        subscribed: Some(s.topics.iter().cloned().collect()),
+        subscribed: Some(subscription.topics.iter().cloned().collect()),
         regex: Some(String::new()),
-        rack: s.rack.clone(),
-        rebalance_timeout_ms: Some(j.rebalance_timeout_ms),
+        rack: subscription.rack.clone(),
+        rebalance_timeout_ms: Some(join.rebalance_timeout_ms),
         client: Some(ClientInfo {
-            id: j.client_id.clone(),
-            host: j.client_host.clone(),
+            id: join.client_id.clone(),
+            host: join.client_host.clone(),
             address: None,
         }),
         ..MetadataUpdate::default()
@@ -262,9 +270,11 @@ fn stated_metadata(j: &JoinGroup, s: &ConsumerProtocolSubscription) -> MetadataU
 /// names: a name means the topic of the member's grant, even if that topic was deleted since, or
 /// else the current topic.
 fn by_id(draft: &Draft, group: &GroupId, id: &MemberId, owned: &[Partition]) -> PartitionsById {
-    let m = require_group(draft, group).ok().and_then(|g| g.members.get(id));
+    let member = require_group(draft, group).ok().and_then(|g| g.members.get(id));
     let granted = |p: &Partition| {
-        m.and_then(|m| m.assigned.get(p).or(m.pending.get(p).map(|x| &x.grant))).map(|x| x.topic_id)
+        member
+            .and_then(|m| m.assigned.get(p).or(m.pending.get(p).map(|x| &x.grant)))
+            .map(|x| x.topic_id)
     };
     let mut out = PartitionsById::new();
     for p in owned {
@@ -292,16 +302,16 @@ fn member<'a>(
     found.map_or_else(|| refused(ClassicCode::UnknownMemberId, None), Ok)
 }
 
-fn sync(draft: &mut Draft, group: &GroupId, s: &SyncGroup) -> Result<Response, GroupError> {
-    let (g, m, classic) = member(draft, group, &s.member, s.instance_id.as_ref())?;
-    if s.generation != m.epoch {
+fn sync(draft: &mut Draft, group: &GroupId, sync: &SyncGroup) -> Result<Response, GroupError> {
+    let (g, m, classic) = member(draft, group, &sync.member, sync.instance_id.as_ref())?;
+    if sync.generation != m.epoch {
         return refused(ClassicCode::IllegalGeneration, None);
     }
     let Some((protocol, metadata)) = classic.protocols.first() else {
         return refused(ClassicCode::InconsistentGroupProtocol, None);
     };
-    if s.protocol_type.as_deref().is_some_and(|t| t != CONSUMER_PROTOCOL_TYPE)
-        || s.protocol.as_ref().is_some_and(|p| p != protocol)
+    if sync.protocol_type.as_deref().is_some_and(|t| t != CONSUMER_PROTOCOL_TYPE)
+        || sync.protocol.as_ref().is_some_and(|p| p != protocol)
     {
         return refused(ClassicCode::InconsistentGroupProtocol, None);
     }
@@ -309,7 +319,7 @@ fn sync(draft: &mut Draft, group: &GroupId, s: &SyncGroup) -> Result<Response, G
     // once that is done.
     if required_join_epoch(g) > m.epoch && m.state != MemberState::UnrevokedPartitions {
         draft.effects.push(Effect::ArmIfAbsent(
-            Timer::ExpireMemberJoin { member: s.member.clone() },
+            Timer::ExpireMemberJoin { member: sync.member.clone() },
             m.rebalance_timeout_ms,
         ));
         return refused(ClassicCode::RebalanceInProgress, None);
@@ -325,13 +335,13 @@ fn sync(draft: &mut Draft, group: &GroupId, s: &SyncGroup) -> Result<Response, G
         &metadata.0,
     );
     let response = ClassicResponse::Synced {
-        protocol_type: s.protocol_type.clone(),
-        protocol: s.protocol.clone(),
+        protocol_type: sync.protocol_type.clone(),
+        protocol: sync.protocol.clone(),
         assignment,
     };
     draft.effects.extend([
-        Effect::Cancel(Timer::ExpireMemberSync { member: s.member.clone() }),
-        Effect::RenewSession(s.member.clone()),
+        Effect::Cancel(Timer::ExpireMemberSync { member: sync.member.clone() }),
+        Effect::RenewSession(sync.member.clone()),
     ]);
     Ok(Response::Classic(response))
 }
@@ -339,22 +349,26 @@ fn sync(draft: &mut Draft, group: &GroupId, s: &SyncGroup) -> Result<Response, G
 /// The epoch for which classic members must join. It is the target epoch, because there is no newer
 /// assignment (Kafka 4.3). Without consumer members, whose heartbeats compute the target, a joining
 /// member does so: then it is the group epoch.
-fn required_join_epoch(g: &Group) -> Epoch {
-    if g.members.values().any(|m| !m.is_classic()) { g.target_epoch } else { g.reachable_epoch() }
+fn required_join_epoch(group: &Group) -> Epoch {
+    if group.members.values().any(|m| !m.is_classic()) {
+        group.target_epoch
+    } else {
+        group.reachable_epoch()
+    }
 }
 
 fn heartbeat(
     draft: &mut Draft,
     group: &GroupId,
-    b: &ClassicHeartbeat,
+    heartbeat: &ClassicHeartbeat,
 ) -> Result<Response, GroupError> {
-    let (g, m, _) = member(draft, group, &b.member, b.instance_id.as_ref())?;
-    if b.generation != m.epoch {
+    let (g, m, _) = member(draft, group, &heartbeat.member, heartbeat.instance_id.as_ref())?;
+    if heartbeat.generation != m.epoch {
         return refused(ClassicCode::IllegalGeneration, None);
     }
     let waits_for_partitions = || {
         g.target
-            .get(&b.member)
+            .get(&heartbeat.member)
             .into_iter()
             .flatten()
             .any(|p| !m.assigned.contains_key(p) && g.owners.contains_key(p))
@@ -366,10 +380,10 @@ fn heartbeat(
             MemberState::Stable => false,
         };
     let join_timeout = Effect::ArmIfAbsent(
-        Timer::ExpireMemberJoin { member: b.member.clone() },
+        Timer::ExpireMemberJoin { member: heartbeat.member.clone() },
         m.rebalance_timeout_ms,
     );
-    draft.effects.push(Effect::RenewSession(b.member.clone()));
+    draft.effects.push(Effect::RenewSession(heartbeat.member.clone()));
     if must_join {
         draft.effects.push(join_timeout);
         return refused(ClassicCode::RebalanceInProgress, None);
@@ -383,19 +397,19 @@ fn heartbeat(
 fn resolve_leaver<'a>(
     draft: &'a Draft,
     group: &GroupId,
-    l: &Leaver,
+    leaver: &Leaver,
 ) -> Result<(MemberId, &'a Member, bool), GroupError> {
     let g = require_group(draft, group)?;
-    let static_member = l
+    let static_member = leaver
         .instance_id
         .as_ref()
-        .filter(|_| l.member.as_str().is_empty())
+        .filter(|_| leaver.member.as_str().is_empty())
         .and_then(|i| g.instances.get(i))
         .and_then(|id| Some((id, g.members.get(id)?)));
     match static_member {
         Some((id, m)) => Ok((id.clone(), m, true)),
-        None => member(draft, group, &l.member, l.instance_id.as_ref())
-            .map(|(_, m, _)| (l.member.clone(), m, false)),
+        None => member(draft, group, &leaver.member, leaver.instance_id.as_ref())
+            .map(|(_, m, _)| (leaver.member.clone(), m, false)),
     }
 }
 

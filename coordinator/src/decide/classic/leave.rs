@@ -7,13 +7,13 @@ use crate::{
     types::{classic::ClassicPhase, history::list_members, history_kind::HistoryKind, ids::*},
 };
 
-pub fn leave(t: &mut Transition, ticket: Ticket, leavers: &[Leaver]) {
-    if t.draft.group().is_none_or(crate::types::state::Group::is_blank) {
-        return t.refuse(ticket, ClassicCode::UnknownMemberId, None);
+pub fn leave(transition: &mut Transition, ticket: Ticket, leavers: &[Leaver]) {
+    if transition.draft.group().is_none_or(crate::types::state::Group::is_blank) {
+        return transition.refuse(ticket, ClassicCode::UnknownMemberId, None);
     }
     let mut left = Vec::new();
     let results: Vec<(Leaver, Result<(), ClassicCode>)> =
-        leavers.iter().map(|l| (l.clone(), leave_member(t, l, &mut left))).collect();
+        leavers.iter().map(|l| (l.clone(), leave_member(transition, l, &mut left))).collect();
     if !left.is_empty() {
         let why = leavers.iter().find_map(|l| l.reason.as_deref()).filter(|r| !r.is_empty());
         let reason = format!(
@@ -21,41 +21,46 @@ pub fn leave(t: &mut Transition, ticket: Ticket, leavers: &[Leaver]) {
             list_members(&left),
             why.map(|r| format!(" ({r})")).unwrap_or_default()
         );
-        t.add_history(HistoryKind::Left, reason.clone(), left.first().filter(|_| left.len() == 1));
-        match t.phase() {
+        transition.add_history(
+            HistoryKind::Left,
+            reason.clone(),
+            left.first().filter(|_| left.len() == 1),
+        );
+        match transition.phase() {
             ClassicPhase::Stable | ClassicPhase::Completing => {
-                rebalance::prepare_rebalance(t, reason)
+                rebalance::prepare_rebalance(transition, reason)
             }
-            ClassicPhase::Preparing => rebalance::end_if_complete(t),
+            ClassicPhase::Preparing => rebalance::end_if_complete(transition),
             ClassicPhase::Empty => {}
         }
     }
-    t.reply(ticket, ClassicResponse::Left(results));
+    transition.reply(ticket, ClassicResponse::Left(results));
 }
 
 /// Removes one member and adds its id to `left`.
 fn leave_member(
-    t: &mut Transition,
-    l: &Leaver,
+    transition: &mut Transition,
+    leaver: &Leaver,
     left: &mut Vec<MemberId>,
 ) -> Result<(), ClassicCode> {
-    if t.volatile.pending_joins.remove(&l.member).is_some() {
-        t.cancel(Timer::ExpireClassicSession { member: l.member.clone() });
+    if transition.volatile.pending_joins.remove(&leaver.member).is_some() {
+        transition.cancel(Timer::ExpireClassicSession { member: leaver.member.clone() });
         return Ok(());
     }
-    let c = t.classic().ok_or(ClassicCode::UnknownMemberId)?;
-    let id = if l.member.as_str().is_empty() {
+    let c = transition.classic().ok_or(ClassicCode::UnknownMemberId)?;
+    let id = if leaver.member.as_str().is_empty() {
         // An administrator removes the member with this instance id.
-        l.instance_id
+        leaver
+            .instance_id
             .as_ref()
             .and_then(|i| c.static_members.get(i))
             .cloned()
             .ok_or(ClassicCode::UnknownMemberId)?
     } else {
-        validate_member(c, &l.member, l.instance_id.as_ref())?;
-        l.member.clone()
+        validate_member(c, &leaver.member, leaver.instance_id.as_ref())?;
+        leaver.member.clone()
     };
-    rebalance::remove(t, &id, ClassicCode::UnknownMemberId);
+    rebalance::remove(transition, &id, ClassicCode::UnknownMemberId);
     left.push(id);
     Ok(())
 }

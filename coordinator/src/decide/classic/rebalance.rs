@@ -14,116 +14,116 @@ use crate::{
 };
 
 /// Starts a join phase, or ends the current one if all members have joined.
-pub fn prepare_or_complete_join(t: &mut Transition, reason: String) {
-    match t.phase() {
-        ClassicPhase::Preparing => end_if_complete(t),
+pub fn prepare_or_complete_join(transition: &mut Transition, reason: String) {
+    match transition.phase() {
+        ClassicPhase::Preparing => end_if_complete(transition),
         ClassicPhase::Empty | ClassicPhase::Completing | ClassicPhase::Stable => {
-            prepare_rebalance(t, reason)
+            prepare_rebalance(transition, reason)
         }
     }
 }
 
 /// An administrator asks for a rebalance. A join phase that runs already is the rebalance.
-pub fn requested(t: &mut Transition, ticket: Ticket) {
-    let Some(c) = t.classic().filter(|c| !c.members.is_empty()) else {
-        let error = GroupError::EmptyGroup { group: t.group.clone() };
-        return t.respond(ticket, Err(error));
+pub fn requested(transition: &mut Transition, ticket: Ticket) {
+    let Some(c) = transition.classic().filter(|c| !c.members.is_empty()) else {
+        let error = GroupError::EmptyGroup { group: transition.group.clone() };
+        return transition.respond(ticket, Err(error));
     };
     let response = Response::RebalanceStarted { epoch: c.generation };
     if c.phase != ClassicPhase::Preparing {
-        let cause = t.draft.rebalance_request();
-        prepare_rebalance(t, cause);
+        let cause = transition.draft.rebalance_request();
+        prepare_rebalance(transition, cause);
     }
-    t.respond(ticket, Ok(response));
+    transition.respond(ticket, Ok(response));
 }
 
 /// Ends the join phase if all members have joined. A first join phase also lasts for its delay,
 /// unless the number of its members is known.
-pub fn end_if_complete(t: &mut Transition) {
-    let waits = match (t.volatile.initial, t.volatile.expected) {
+pub fn end_if_complete(transition: &mut Transition) {
+    let waits = match (transition.volatile.initial, transition.volatile.expected) {
         (None, _) => false,
-        (Some(_), Some(expected)) => t.volatile.joining.len() < expected,
+        (Some(_), Some(expected)) => transition.volatile.joining.len() < expected,
         (Some(_), None) => true,
     };
-    if t.phase() == ClassicPhase::Preparing && !waits && t.all_joined() {
-        end_join_phase(t);
+    if transition.phase() == ClassicPhase::Preparing && !waits && transition.all_joined() {
+        end_join_phase(transition);
     }
 }
 
 /// Starts a join phase. Members that wait for the assignment of the previous generation must join
 /// again.
-pub fn prepare_rebalance(t: &mut Transition, reason: String) {
-    let initial = t.phase() == ClassicPhase::Empty;
-    let syncing_members = std::mem::take(&mut t.volatile.syncing);
+pub fn prepare_rebalance(transition: &mut Transition, reason: String) {
+    let initial = transition.phase() == ClassicPhase::Empty;
+    let syncing_members = std::mem::take(&mut transition.volatile.syncing);
     for (id, ticket) in syncing_members {
-        t.refuse(ticket, ClassicCode::RebalanceInProgress, None);
-        t.restart_session(&id);
+        transition.refuse(ticket, ClassicCode::RebalanceInProgress, None);
+        transition.restart_session(&id);
     }
-    t.volatile.pending_sync.clear();
-    t.volatile.returned = None;
-    t.cancel(Timer::EndSyncPhase);
-    t.add_record(ClassicRecord::Preparing);
-    t.add_history(HistoryKind::Rebalance, reason, None);
-    let timeout = t.classic().map_or(0, ClassicGroup::rebalance_timeout_ms);
-    t.volatile.initial = None;
+    transition.volatile.pending_sync.clear();
+    transition.volatile.returned = None;
+    transition.cancel(Timer::EndSyncPhase);
+    transition.add_record(ClassicRecord::Preparing);
+    transition.add_history(HistoryKind::Rebalance, reason, None);
+    let timeout = transition.classic().map_or(0, ClassicGroup::rebalance_timeout_ms);
+    transition.volatile.initial = None;
     if initial {
         // The group is new. The delay gives all members of a deployment time to join, so that they
         // need only one rebalance.
-        let delay_ms = t.draft.context.limits.classic.initial_rebalance_delay_ms;
-        t.volatile.initial =
+        let delay_ms = transition.draft.context.limits.classic.initial_rebalance_delay_ms;
+        transition.volatile.initial =
             Some(Initial { delay_ms, remaining_ms: timeout.saturating_sub(delay_ms) });
-        t.arm(Timer::EndJoinPhase, delay_ms);
-    } else if !t.all_joined() {
-        t.arm(Timer::EndJoinPhase, timeout);
+        transition.arm(Timer::EndJoinPhase, delay_ms);
+    } else if !transition.all_joined() {
+        transition.arm(Timer::EndJoinPhase, timeout);
     }
-    end_if_complete(t);
+    end_if_complete(transition);
 }
 
 /// The time limit of the join phase has passed. A first join phase is extended while members join,
 /// up to the rebalance timeout.
-pub fn join_phase_timed_out(t: &mut Transition) {
-    if t.phase() != ClassicPhase::Preparing {
+pub fn join_phase_timed_out(transition: &mut Transition) {
+    if transition.phase() != ClassicPhase::Preparing {
         return;
     }
-    if let Some(i) = t.volatile.initial
-        && t.volatile.extend
+    if let Some(i) = transition.volatile.initial
+        && transition.volatile.extend
         && i.remaining_ms > 0
     {
         let delay_ms =
-            t.draft.context.limits.classic.initial_rebalance_delay_ms.min(i.remaining_ms);
-        t.volatile.extend = false;
-        t.volatile.initial =
+            transition.draft.context.limits.classic.initial_rebalance_delay_ms.min(i.remaining_ms);
+        transition.volatile.extend = false;
+        transition.volatile.initial =
             Some(Initial { delay_ms, remaining_ms: i.remaining_ms.saturating_sub(i.delay_ms) });
-        return t.arm(Timer::EndJoinPhase, delay_ms);
+        return transition.arm(Timer::EndJoinPhase, delay_ms);
     }
-    end_join_phase(t);
+    end_join_phase(transition);
 }
 
 /// Ends the join phase. Dynamic members that have not joined are removed, static ones stay. The
 /// members form the next generation.
-pub fn end_join_phase(t: &mut Transition) {
-    t.cancel(Timer::EndJoinPhase);
-    let Some(c) = t.classic() else { return };
+pub fn end_join_phase(transition: &mut Transition) {
+    transition.cancel(Timer::EndJoinPhase);
+    let Some(c) = transition.classic() else { return };
     let late: Vec<MemberId> = c
         .members
         .iter()
-        .filter(|(id, m)| m.instance_id.is_none() && !t.volatile.joining.contains_key(*id))
+        .filter(|(id, m)| m.instance_id.is_none() && !transition.volatile.joining.contains_key(*id))
         .map(|(id, _)| id.clone())
         .collect();
-    remove_late(t, &late, "join again");
-    let Some(c) = t.classic() else { return };
+    remove_late(transition, &late, "join again");
+    let Some(c) = transition.classic() else { return };
     let timeout = c.rebalance_timeout_ms();
     // The assigning member must have joined.
-    let here = |id: &&MemberId| t.volatile.joining.contains_key(*id);
+    let here = |id: &&MemberId| transition.volatile.joining.contains_key(*id);
     let assigning_member =
         c.assigning_member.as_ref().filter(here).or_else(|| c.members.keys().find(here)).cloned();
     if assigning_member.is_none() && !c.members.is_empty() {
         // All members are static and none has joined. The phase continues until their sessions
         // expire.
-        if let Some(i) = &mut t.volatile.initial {
+        if let Some(i) = &mut transition.volatile.initial {
             i.remaining_ms = 0;
         }
-        return t.arm(Timer::EndJoinPhase, timeout);
+        return transition.arm(Timer::EndJoinPhase, timeout);
     }
     let generation = c.generation + 1;
     let protocol = c.elect_protocol();
@@ -132,19 +132,24 @@ pub fn end_join_phase(t: &mut Transition) {
         Some(p) => format!("generation {generation} has {members} members and the strategy {p}"),
         None => format!("generation {generation} has no members"),
     };
-    let time_ms = t.draft.context.time_ms;
-    t.add_record(ClassicRecord::Generation { generation, time_ms, protocol, assigning_member });
-    t.add_history(HistoryKind::Generation, cause, None);
-    t.volatile.pending_sync.clear();
-    (t.volatile.initial, t.volatile.expected) = (None, None);
-    begin_sync_phase(t, timeout);
+    let time_ms = transition.draft.context.time_ms;
+    transition.add_record(ClassicRecord::Generation {
+        generation,
+        time_ms,
+        protocol,
+        assigning_member,
+    });
+    transition.add_history(HistoryKind::Generation, cause, None);
+    transition.volatile.pending_sync.clear();
+    (transition.volatile.initial, transition.volatile.expected) = (None, None);
+    begin_sync_phase(transition, timeout);
 }
 
 /// Sends the generation to all waiting members. The assigning member also receives the list of
 /// members.
-fn begin_sync_phase(t: &mut Transition, timeout: u64) {
-    let waiting = std::mem::take(&mut t.volatile.joining);
-    let Some(c) = t.classic().filter(|c| !c.members.is_empty()) else { return };
+fn begin_sync_phase(transition: &mut Transition, timeout: u64) {
+    let waiting = std::mem::take(&mut transition.volatile.joining);
+    let Some(c) = transition.classic().filter(|c| !c.members.is_empty()) else { return };
     let members: Vec<MemberId> = c.members.keys().cloned().collect();
     let response = |(id, ticket)| {
         (
@@ -153,77 +158,78 @@ fn begin_sync_phase(t: &mut Transition, timeout: u64) {
         )
     };
     for (ticket, response) in waiting.into_iter().map(response).collect::<Vec<_>>() {
-        t.reply(ticket, response);
+        transition.reply(ticket, response);
     }
     for id in members {
-        t.restart_session(&id);
-        t.volatile.pending_sync.insert(id);
+        transition.restart_session(&id);
+        transition.volatile.pending_sync.insert(id);
     }
-    t.volatile.new_members.clear();
-    t.arm(Timer::EndSyncPhase, timeout);
+    transition.volatile.new_members.clear();
+    transition.arm(Timer::EndSyncPhase, timeout);
 }
 
 /// The time limit of the sync phase has passed. Members that have not synced are removed.
-pub fn sync_phase_timed_out(t: &mut Transition) {
-    if !matches!(t.phase(), ClassicPhase::Completing | ClassicPhase::Stable)
-        || t.volatile.all_synced()
+pub fn sync_phase_timed_out(transition: &mut Transition) {
+    if !matches!(transition.phase(), ClassicPhase::Completing | ClassicPhase::Stable)
+        || transition.volatile.all_synced()
     {
         return;
     }
-    let late: Vec<MemberId> = t.volatile.pending_sync.iter().cloned().collect();
-    remove_late(t, &late, "sync");
-    prepare_rebalance(t, format!("{} members did not sync", late.len()));
+    let late: Vec<MemberId> = transition.volatile.pending_sync.iter().cloned().collect();
+    remove_late(transition, &late, "sync");
+    prepare_rebalance(transition, format!("{} members did not sync", late.len()));
 }
 
 /// Removes the members that missed the time limit of a phase, with one history record.
-fn remove_late(t: &mut Transition, late: &[MemberId], action: &str) {
+fn remove_late(transition: &mut Transition, late: &[MemberId], action: &str) {
     let Some(first) = late.first() else { return };
     let cause = format!("{} did not {action} within the rebalance timeout", list_members(late));
-    t.add_history(HistoryKind::Expired, cause, Some(first).filter(|_| late.len() == 1));
+    transition.add_history(HistoryKind::Expired, cause, Some(first).filter(|_| late.len() == 1));
     for id in late {
-        remove(t, id, ClassicCode::UnknownMemberId);
+        remove(transition, id, ClassicCode::UnknownMemberId);
     }
 }
 
 /// A session has expired: of a member, or of an id that was assigned but not used yet. `cause`: why it
 /// ended before its time.
-pub fn session_timed_out(t: &mut Transition, member: &MemberId, cause: Option<String>) {
-    if t.volatile.pending_joins.remove(member).is_some() {
+pub fn session_timed_out(transition: &mut Transition, member: &MemberId, cause: Option<String>) {
+    if transition.volatile.pending_joins.remove(member).is_some() {
         return;
     }
-    let Some(m) = t.classic().and_then(|c| c.members.get(member)) else { return };
+    let Some(m) = transition.classic().and_then(|c| c.members.get(member)) else { return };
     // A member that waits for a response cannot send heartbeats. But a new member may have given up
     // without a trace, so its session counts.
-    let is_waiting =
-        t.volatile.joining.contains_key(member) || t.volatile.syncing.contains_key(member);
-    if is_waiting && !t.volatile.new_members.contains(member) {
+    let is_waiting = transition.volatile.joining.contains_key(member)
+        || transition.volatile.syncing.contains_key(member);
+    if is_waiting && !transition.volatile.new_members.contains(member) {
         return;
     }
     let cause = cause.unwrap_or_else(|| history::session_expired(member, m.session_timeout_ms));
-    t.add_history(HistoryKind::Expired, cause.clone(), Some(member));
-    remove(t, member, ClassicCode::UnknownMemberId);
-    match t.phase() {
-        ClassicPhase::Completing | ClassicPhase::Stable => prepare_rebalance(t, cause),
-        ClassicPhase::Preparing if t.all_joined() => end_join_phase(t),
+    transition.add_history(HistoryKind::Expired, cause.clone(), Some(member));
+    remove(transition, member, ClassicCode::UnknownMemberId);
+    match transition.phase() {
+        ClassicPhase::Completing | ClassicPhase::Stable => prepare_rebalance(transition, cause),
+        ClassicPhase::Preparing if transition.all_joined() => end_join_phase(transition),
         ClassicPhase::Preparing | ClassicPhase::Empty => {}
     }
 }
 
 /// Removes a member. Its waiting requests are refused with `code`.
-pub fn remove(t: &mut Transition, id: &MemberId, code: ClassicCode) {
-    for waiting in
-        [t.volatile.joining.remove(id), t.volatile.syncing.remove(id)].into_iter().flatten()
+pub fn remove(transition: &mut Transition, id: &MemberId, code: ClassicCode) {
+    for waiting in [transition.volatile.joining.remove(id), transition.volatile.syncing.remove(id)]
+        .into_iter()
+        .flatten()
     {
-        t.refuse(waiting, code, None);
+        transition.refuse(waiting, code, None);
     }
-    t.volatile.new_members.remove(id);
-    t.volatile.pending_sync.remove(id);
-    t.cancel(Timer::ExpireClassicSession { member: id.clone() });
-    let Some(c) = t.classic() else { return };
+    transition.volatile.new_members.remove(id);
+    transition.volatile.pending_sync.remove(id);
+    transition.cancel(Timer::ExpireClassicSession { member: id.clone() });
+    let Some(c) = transition.classic() else { return };
     let next = if c.is_assigning(id) {
         c.members.keys().find(|m| *m != id).cloned()
     } else {
         c.assigning_member.clone()
     };
-    t.add_record(ClassicRecord::Removed { member: id.clone(), assigning_member: next });
+    transition.add_record(ClassicRecord::Removed { member: id.clone(), assigning_member: next });
 }

@@ -29,8 +29,9 @@ impl Returned {
 
     /// Compares its assignment with the stored one. Returns whether it has new partitions: a client
     /// can know of them before the coordinator does.
-    pub fn compare_assignment(&mut self, c: &ClassicGroup, s: &SyncGroup) -> bool {
-        let (Some(stored), Some(sent)) = (stored_reach(c), reach(s.assignments.values())) else {
+    pub fn compare_assignment(&mut self, classic: &ClassicGroup, sync: &SyncGroup) -> bool {
+        let (Some(stored), Some(sent)) = (stored_reach(classic), reach(sync.assignments.values()))
+        else {
             return false;
         };
         self.lacks_topic = stored.keys().any(|topic| !sent.contains_key(topic));
@@ -38,19 +39,26 @@ impl Returned {
     }
 
     /// Whether it joins again only because it has learned of its topics. This needs no rebalance.
-    pub fn has_learned_topics(&self, c: &ClassicGroup, protocols: &[(String, Opaque)]) -> bool {
-        let asked = protocols.iter().find(|(name, _)| Some(name) == c.protocol.as_ref());
+    pub fn has_learned_topics(
+        &self,
+        classic: &ClassicGroup,
+        protocols: &[(String, Opaque)],
+    ) -> bool {
+        let asked = protocols.iter().find(|(name, _)| Some(name) == classic.protocol.as_ref());
         let asked = asked.and_then(|(_, metadata)| topics(metadata));
-        let stored = c.members.get(&self.member).and_then(|m| subscribed_topics(c, m));
+        let stored = classic.members.get(&self.member).and_then(|m| subscribed_topics(classic, m));
         self.lacks_topic && asked.is_some() && asked == stored
     }
 }
 
 /// Whether a subscribed topic has more partitions than the assignment reaches. False if the members
 /// use a format of their own.
-pub fn has_new_partitions(c: &ClassicGroup, metadata: &Metadata) -> bool {
-    let subscribed: Option<Vec<_>> = c.members.values().map(|m| subscribed_topics(c, m)).collect();
-    let (Some(subscribed), Some(stored)) = (subscribed, stored_reach(c)) else { return false };
+pub fn has_new_partitions(classic: &ClassicGroup, metadata: &Metadata) -> bool {
+    let subscribed: Option<Vec<_>> =
+        classic.members.values().map(|m| subscribed_topics(classic, m)).collect();
+    let (Some(subscribed), Some(stored)) = (subscribed, stored_reach(classic)) else {
+        return false;
+    };
     let partitions = |topic| metadata.topics.get(topic).map_or(0, |t| t.partitions);
     subscribed.iter().flatten().any(|topic| is_below(&stored, topic, partitions(topic)))
 }
@@ -59,8 +67,11 @@ fn topics(metadata: &Opaque) -> Option<BTreeSet<TopicName>> {
     Some(ConsumerProtocolSubscription::decode(&metadata.0).ok()?.topics.into_iter().collect())
 }
 
-fn subscribed_topics(c: &ClassicGroup, m: &ClassicMember) -> Option<BTreeSet<TopicName>> {
-    topics(m.metadata(c.protocol.as_deref()?)?)
+fn subscribed_topics(
+    classic: &ClassicGroup,
+    member: &ClassicMember,
+) -> Option<BTreeSet<TopicName>> {
+    topics(member.metadata(classic.protocol.as_deref()?)?)
 }
 
 /// For each topic, the number after the highest partition that is assigned.
@@ -78,9 +89,9 @@ fn reach<'a>(assignments: impl Iterator<Item = &'a Opaque>) -> Option<Reach> {
     Some(reach)
 }
 
-fn stored_reach(c: &ClassicGroup) -> Option<Reach> {
-    let are_consumers = c.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE);
-    reach(c.members.values().map(|m| &m.assignment)).filter(|_| are_consumers)
+fn stored_reach(classic: &ClassicGroup) -> Option<Reach> {
+    let are_consumers = classic.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE);
+    reach(classic.members.values().map(|m| &m.assignment)).filter(|_| are_consumers)
 }
 
 fn is_below(reach: &Reach, topic: &TopicName, partitions: i32) -> bool {

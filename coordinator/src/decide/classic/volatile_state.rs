@@ -144,9 +144,9 @@ impl<'t, 'd> Transition<'t, 'd> {
 impl VolatileState {
     /// The volatile state of a new leader: no request waits, and in a sync phase all members must
     /// sync again.
-    pub fn rebuild_from(c: &ClassicGroup) -> VolatileState {
-        let pending_sync = if c.phase == ClassicPhase::Completing {
-            c.members.keys().cloned().collect()
+    pub fn rebuild_from(classic: &ClassicGroup) -> VolatileState {
+        let pending_sync = if classic.phase == ClassicPhase::Completing {
+            classic.members.keys().cloned().collect()
         } else {
             BTreeSet::new()
         };
@@ -161,7 +161,7 @@ impl VolatileState {
         self.joining.values().chain(self.syncing.values()).copied()
     }
     /// All timers at full length, for a new leader or after a lapse of the lease.
-    pub fn timers(&self, c: &ClassicGroup, first_join_timeout_ms: u64) -> Vec<(Timer, u64)> {
+    pub fn timers(&self, classic: &ClassicGroup, first_join_timeout_ms: u64) -> Vec<(Timer, u64)> {
         let session = |(id, m): (&MemberId, &std::sync::Arc<ClassicMember>)| {
             let after = if self.new_members.contains(id) {
                 first_join_timeout_ms
@@ -170,17 +170,17 @@ impl VolatileState {
             };
             (Timer::ExpireClassicSession { member: id.clone() }, after)
         };
-        let mut out: Vec<(Timer, u64)> = c.members.iter().map(session).collect();
+        let mut out: Vec<(Timer, u64)> = classic.members.iter().map(session).collect();
         out.extend(self.pending_joins.iter().map(|(id, pending)| {
             (Timer::ExpireClassicSession { member: id.clone() }, pending.session_timeout_ms)
         }));
-        match c.phase {
+        match classic.phase {
             ClassicPhase::Preparing => out.push((
                 Timer::EndJoinPhase,
-                self.initial.map_or(c.rebalance_timeout_ms(), |i| i.delay_ms),
+                self.initial.map_or(classic.rebalance_timeout_ms(), |i| i.delay_ms),
             )),
             ClassicPhase::Completing | ClassicPhase::Stable if !self.all_synced() => {
-                out.push((Timer::EndSyncPhase, c.rebalance_timeout_ms()))
+                out.push((Timer::EndSyncPhase, classic.rebalance_timeout_ms()))
             }
             ClassicPhase::Empty | ClassicPhase::Completing | ClassicPhase::Stable => {}
         }

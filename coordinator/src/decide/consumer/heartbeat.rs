@@ -20,23 +20,24 @@ use crate::{
 pub fn heartbeat(
     draft: &mut Draft,
     group: &GroupId,
-    h: &ConsumerHeartbeat,
+    heartbeat: &ConsumerHeartbeat,
 ) -> Result<Response, GroupError> {
-    validate(draft, h)?;
-    conversion::close_streams_group(draft, group, h.epoch)?;
-    let id = if h.member.as_str().is_empty() { &h.made_id } else { &h.member };
+    validate(draft, heartbeat)?;
+    conversion::close_streams_group(draft, group, heartbeat.epoch)?;
+    let id =
+        if heartbeat.member.as_str().is_empty() { &heartbeat.made_id } else { &heartbeat.member };
     let first_revision = AssignmentRevision(draft.next_token(0));
     if draft.context.continues {
         // The next steps of a heartbeat that concerns many partitions. The member has had no
         // response yet, so it still has what it reported.
-        reconcile::reconcile_consumer(draft, id, h.owned.as_ref(), false);
+        reconcile::reconcile_consumer(draft, id, heartbeat.owned.as_ref(), false);
         reports::await_report(draft, id, first_revision);
         return respond(draft, group, id, |_| true);
     }
-    if h.epoch != 0 && draft.group().is_some_and(Group::is_blank) {
+    if heartbeat.epoch != 0 && draft.group().is_some_and(Group::is_blank) {
         return Err(GroupError::UnknownGroup { group: group.clone() });
     }
-    if h.epoch < 0 && draft.group().is_some_and(Group::is_classic) {
+    if heartbeat.epoch < 0 && draft.group().is_some_and(Group::is_classic) {
         return Err(GroupError::NotConvertible {
             group: group.clone(),
             reason: "it is a classic group: leave it with LeaveGroup".into(),
@@ -44,22 +45,22 @@ pub fn heartbeat(
     }
     let sender = Sender {
         member: id,
-        epoch: h.epoch,
-        instance_id: h.instance_id.as_ref(),
+        epoch: heartbeat.epoch,
+        instance_id: heartbeat.instance_id.as_ref(),
         session_ms: draft.context.metadata.kafka_session_ms(group),
-        reports_only_assigned: &|m| reports_only_assigned(h, m),
-        may_lag: h.is_after_loss,
+        reports_only_assigned: &|m| reports_only_assigned(heartbeat, m),
+        may_lag: heartbeat.is_after_loss,
     };
-    if h.epoch < 0 {
+    if heartbeat.epoch < 0 {
         return kafka_member::leave(draft, group, &sender);
     }
-    let converted = conversion::upgrade(draft, group, h.epoch)?;
+    let converted = conversion::upgrade(draft, group, heartbeat.epoch)?;
     let (regexes, subscribed) = (RegexSnapshot::of(draft), previously_subscribed_topics(draft));
     let Admitted { before, had, gave_up } = kafka_member::admit(draft, group, &sender)?;
-    let new = stated_metadata(h).apply_to(&before);
+    let new = stated_metadata(heartbeat).apply_to(&before);
     let change = update_member_metadata(draft, id, &before, &new)?;
     if change.bump || gave_up {
-        let (kind, cause) = if h.epoch == 0 {
+        let (kind, cause) = if heartbeat.epoch == 0 {
             (HistoryKind::Joined, format!("{id} joined"))
         } else {
             (HistoryKind::Subscription, change.cause(id))
@@ -74,30 +75,33 @@ pub fn heartbeat(
     }
     follow_session_setting(draft, id, sender.session_ms);
     update_target(draft);
-    note_report(draft, id, h);
-    reconcile::reconcile_consumer(draft, id, h.owned.as_ref(), change.subscription);
+    note_report(draft, id, heartbeat);
+    reconcile::reconcile_consumer(draft, id, heartbeat.owned.as_ref(), change.subscription);
     reports::await_report(draft, id, first_revision);
     schedule_regex_refresh(draft, &regexes, change.unresolved);
     let has_changed = |m: &Shared<Member>| {
         had.as_ref().is_some_and(|had| !had.is_same(m) && by_id(had) != by_id(m))
     };
-    respond(draft, group, id, |m| h.epoch == 0 || follows_lost_response(h) || has_changed(m))
+    respond(draft, group, id, |m| {
+        heartbeat.epoch == 0 || follows_lost_response(heartbeat) || has_changed(m)
+    })
 }
 
 /// A member that joins has stopped all partitions. One that has received a revocation no longer
 /// starts its partitions, unless the report only repeats an earlier one after a failure.
-fn note_report(draft: &mut Draft, id: &MemberId, h: &ConsumerHeartbeat) {
-    let Some(owned) = &h.owned else { return };
+fn note_report(draft: &mut Draft, id: &MemberId, heartbeat: &ConsumerHeartbeat) {
+    let Some(owned) = &heartbeat.owned else { return };
     reports::mark_seen(draft, id, |m, p, x| {
         let is_listed = owned.get(&x.topic_id).is_some_and(|ps| ps.contains(&p.partition));
-        is_listed || h.epoch == 0 || !h.is_after_loss && m.pending.contains_key(p)
+        is_listed || heartbeat.epoch == 0 || !heartbeat.is_after_loss && m.pending.contains_key(p)
     });
 }
 
 /// A request with all fields follows a lost response too.
-fn follows_lost_response(h: &ConsumerHeartbeat) -> bool {
-    let subscribes = h.subscribed_topics.is_some() || h.subscribed_regex.is_some();
-    h.is_after_loss || (h.rebalance_timeout_ms >= 0 && subscribes && h.owned.is_some())
+fn follows_lost_response(heartbeat: &ConsumerHeartbeat) -> bool {
+    let subscribes = heartbeat.subscribed_topics.is_some() || heartbeat.subscribed_regex.is_some();
+    heartbeat.is_after_loss
+        || (heartbeat.rebalance_timeout_ms >= 0 && subscribes && heartbeat.owned.is_some())
 }
 
 fn respond(
@@ -119,49 +123,49 @@ fn respond(
     }))
 }
 
-fn reports_only_assigned(h: &ConsumerHeartbeat, m: &Member) -> bool {
-    h.owned.as_ref().is_some_and(|owned| {
-        let assigned = by_id(m);
+fn reports_only_assigned(heartbeat: &ConsumerHeartbeat, member: &Member) -> bool {
+    heartbeat.owned.as_ref().is_some_and(|owned| {
+        let assigned = by_id(member);
         owned.iter().all(|(t, ps)| assigned.get(t).is_some_and(|mine| ps.is_subset(mine)))
     })
 }
 
-fn stated_metadata(h: &ConsumerHeartbeat) -> MetadataUpdate {
+fn stated_metadata(heartbeat: &ConsumerHeartbeat) -> MetadataUpdate {
     MetadataUpdate {
-        subscribed: h.subscribed_topics.clone(),
-        regex: h.subscribed_regex.clone(),
-        assignor: h.assignor.clone(),
-        rack: h.rack.clone(),
-        rebalance_timeout_ms: u64::try_from(h.rebalance_timeout_ms).ok(),
-        client: Some(h.client.clone()),
+        subscribed: heartbeat.subscribed_topics.clone(),
+        regex: heartbeat.subscribed_regex.clone(),
+        assignor: heartbeat.assignor.clone(),
+        rack: heartbeat.rack.clone(),
+        rebalance_timeout_ms: u64::try_from(heartbeat.rebalance_timeout_ms).ok(),
+        client: Some(heartbeat.client.clone()),
         ..MetadataUpdate::default()
     }
 }
 
-fn by_id(m: &Member) -> PartitionsById {
+fn by_id(member: &Member) -> PartitionsById {
     let mut out = PartitionsById::new();
-    for (p, x) in m.assigned.iter() {
+    for (p, x) in member.assigned.iter() {
         out.entry(x.topic_id).or_default().insert(p.partition);
     }
     out
 }
 
 /// Checks that do not depend on the group (KIP-848, KIP-1082).
-fn validate(draft: &Draft, h: &ConsumerHeartbeat) -> Result<(), GroupError> {
-    if h.member.as_str().is_empty() && (h.version > 0 || h.epoch != 0) {
+fn validate(draft: &Draft, heartbeat: &ConsumerHeartbeat) -> Result<(), GroupError> {
+    if heartbeat.member.as_str().is_empty() && (heartbeat.version > 0 || heartbeat.epoch != 0) {
         return invalid("member_id", "required, except in a join of version 0");
     }
-    match h.epoch {
-        0 if h.rebalance_timeout_ms == -1 => {
+    match heartbeat.epoch {
+        0 if heartbeat.rebalance_timeout_ms == -1 => {
             return invalid("rebalance_timeout_ms", "required when a member joins");
         }
-        0 if h.owned.as_ref().is_none_or(|o| !o.is_empty()) => {
+        0 if heartbeat.owned.as_ref().is_none_or(|o| !o.is_empty()) => {
             return invalid("topic_partitions", "must be empty when a member joins");
         }
-        0 if h.subscribed_topics.is_none() && h.subscribed_regex.is_none() => {
+        0 if heartbeat.subscribed_topics.is_none() && heartbeat.subscribed_regex.is_none() => {
             return invalid("subscribed_topic_names", "required when a member joins");
         }
-        epoch => kafka_member::check_leave_epoch(epoch, h.instance_id.as_ref())?,
+        epoch => kafka_member::check_leave_epoch(epoch, heartbeat.instance_id.as_ref())?,
     }
-    check_assignor(draft.context.limits, h.assignor.as_ref())
+    check_assignor(draft.context.limits, heartbeat.assignor.as_ref())
 }

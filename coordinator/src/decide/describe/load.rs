@@ -17,36 +17,36 @@ const HOT_MAX: usize = 10;
 
 /// `per_member` is the load that one member should carry.
 pub fn load_view(
-    g: &Group,
+    group: &Group,
     default_assignor: &str,
     image: &Metadata,
     of: &Measurements,
     per_member: Option<f64>,
     only_key: Option<KeyName>,
 ) -> LoadView {
-    if let Some(problem) = unused(g, default_assignor) {
+    if let Some(problem) = unused(group, default_assignor) {
         return LoadView { problems: vec![problem], ..LoadView::default() };
     }
     let history = &of.measured.history;
-    let mut view = LoadView { problems: missing_measurements(g, of), ..LoadView::default() };
-    let input = AssignmentInput::of(g, &g.topics, image);
-    let Some(w) = Weighed::of(g, &input, of) else { return view };
+    let mut view = LoadView { problems: missing_measurements(group, of), ..LoadView::default() };
+    let input = AssignmentInput::of(group, &group.topics, image);
+    let Some(w) = Weighed::of(group, &input, of) else { return view };
     let owners = w.present_owners();
     view.unit = Some(w.shares.unit);
     view.total = w.shares.recent.iter().map(|load| f64::from(*load)).sum();
     view.members = members(&w, &owners, history);
-    view.largest = largest(g, &w, &owners, only_key.as_ref());
+    view.largest = largest(group, &w, &owners, only_key.as_ref());
     view.peaks = history.slots.iter().rev().map(|slot| (slot.ended_ms, slot.peak)).collect();
     let is_known =
         history.slots.iter().take(RECENT_SLOTS).filter(|s| s.is_reported).count() == RECENT_SLOTS;
     let stalled = w.members.iter().zip(w.stalled(&owners, &w.shares.recent));
     let stalled: Vec<MemberId> = stalled.filter(|(_, is)| *is).map(|(m, _)| (*m).clone()).collect();
     // The load of a stalled member is missing, which is no reason to scale in.
-    let failing = failing(g, of);
+    let failing = failing(group, of);
     let is_missing = !stalled.is_empty() || failing.is_some();
     view.problems.extend(failing);
     let least = if !is_missing { 1 } else { w.members.len() };
-    let least = least.max(members_with_room(g, w.partitions.len())) as u64;
+    let least = least.max(members_with_room(group, w.partitions.len())) as u64;
     view.problems.extend((!stalled.is_empty()).then(|| LoadProblem {
         kind: LoadProblemKind::NoReports,
         detail: format!(
@@ -66,7 +66,7 @@ pub fn load_view(
         detail: format!(
             "{} alone has {:.2} of a member's share: neither moves nor more members will help, so \
              split it",
-            g.label(&x.partition),
+            group.label(&x.partition),
             x.share
         ),
     }));
@@ -74,10 +74,10 @@ pub fn load_view(
 }
 
 /// The load is a mean of the last minute, so it is too low for that long after a failure.
-fn failing(g: &Group, of: &Measurements) -> Option<LoadProblem> {
+fn failing(group: &Group, of: &Measurements) -> Option<LoadProblem> {
     let checkup = &of.checkup;
     let is_recent = |at| checkup.now < at + (RECENT_SLOTS as u64 + 1) * SLOT_MS;
-    let is_failing = checkup.health.stalls(g).any(|(_, stall)| stall.error.is_some());
+    let is_failing = checkup.health.stalls(group).any(|(_, stall)| stall.error.is_some());
     (is_failing || checkup.health.recovered_at.is_some_and(is_recent)).then(|| LoadProblem {
         kind: LoadProblemKind::NoReports,
         detail: "handlers are failing or have just recovered, so some load is missing".into(),
@@ -85,27 +85,28 @@ fn failing(g: &Group, of: &Measurements) -> Option<LoadProblem> {
 }
 
 /// The members that the partitions need under the highest `max_partitions`.
-fn members_with_room(g: &Group, partitions: usize) -> usize {
+fn members_with_room(group: &Group, partitions: usize) -> usize {
     let maximum = |m: &Shared<Member>| m.profile.max_partitions.map_or(usize::MAX, |n| n as usize);
-    partitions.div_ceil(g.members.values().map(maximum).max().unwrap_or(usize::MAX).max(1))
+    partitions.div_ceil(group.members.values().map(maximum).max().unwrap_or(usize::MAX).max(1))
 }
 
-fn members(w: &Weighed, owners: &[Option<usize>], history: &History) -> Vec<MemberLoad> {
-    let rows = w.member_rows(owners.iter().copied());
+fn members(weighed: &Weighed, owners: &[Option<usize>], history: &History) -> Vec<MemberLoad> {
+    let rows = weighed.member_rows(owners.iter().copied());
     let view = |(member, row): (&&MemberId, &Row)| {
         let slots = history.slots.iter().zip(row);
         let overloaded = slots.take_while(|(_, share)| **share > OVERLOADED).last();
         MemberLoad {
             member: (*member).clone(),
             load: 0.0,
-            share: w.shares.recent_mean(row),
+            share: weighed.shares.recent_mean(row),
             partitions: 0,
             overloaded_since_ms: overloaded.map(|(slot, _)| slot.ended_ms.saturating_sub(SLOT_MS)),
             limit: history.limit_of(member),
         }
     };
-    let mut members: Vec<MemberLoad> = w.members.iter().zip(&rows).map(view).collect();
-    for (m, load) in owners.iter().zip(&w.shares.recent).filter_map(|(m, x)| Some(((*m)?, x))) {
+    let mut members: Vec<MemberLoad> = weighed.members.iter().zip(&rows).map(view).collect();
+    for (m, load) in owners.iter().zip(&weighed.shares.recent).filter_map(|(m, x)| Some(((*m)?, x)))
+    {
         members[m].load += load;
         members[m].partitions += 1;
     }
@@ -113,29 +114,29 @@ fn members(w: &Weighed, owners: &[Option<usize>], history: &History) -> Vec<Memb
 }
 
 fn largest(
-    g: &Group,
-    w: &Weighed,
+    group: &Group,
+    weighed: &Weighed,
     owners: &[Option<usize>],
     only_key: Option<&KeyName>,
 ) -> Vec<PartitionLoad> {
-    let shares = w.shares.rows.iter().map(|row| w.shares.recent_mean(row));
+    let shares = weighed.shares.rows.iter().map(|row| weighed.shares.recent_mean(row));
     let mut ranked: Vec<(usize, f32)> = shares.enumerate().collect();
-    ranked.retain(|(i, _)| only_key.is_none() || g.key_of(&w.partitions[*i]) == only_key);
+    ranked.retain(|(i, _)| only_key.is_none() || group.key_of(&weighed.partitions[*i]) == only_key);
     ranked.sort_by(|a, b| b.1.total_cmp(&a.1));
     let view = |(i, share): (usize, f32)| PartitionLoad {
-        partition: w.partitions[i].clone(),
-        key: g.key_of(&w.partitions[i]).cloned(),
-        member: owners[i].map(|m| w.members[m].clone()),
-        load: w.shares.recent[i],
+        partition: weighed.partitions[i].clone(),
+        key: group.key_of(&weighed.partitions[i]).cloned(),
+        member: owners[i].map(|m| weighed.members[m].clone()),
+        load: weighed.shares.recent[i],
         share,
     };
     ranked.into_iter().take(LARGEST_MAX).map(view).collect()
 }
 
 /// Why the group is not balanced by load.
-fn unused(g: &Group, default_assignor: &str) -> Option<LoadProblem> {
+fn unused(group: &Group, default_assignor: &str) -> Option<LoadProblem> {
     use LoadProblemKind::*;
-    let (kind, detail) = match (g.kind(), g.assignor(default_assignor)) {
+    let (kind, detail) = match (group.kind(), group.assignor(default_assignor)) {
         (GroupKind::Classic(_), _) => (
             ClientsAssign,
             "it is a classic group, whose clients assign the partitions: set \
@@ -146,10 +147,10 @@ fn unused(g: &Group, default_assignor: &str) -> Option<LoadProblem> {
             (OtherAssignor, "a Kafka Streams application has its own assignor".into())
         }
         (GroupKind::Consumer, LOAD_ASSIGNOR) => return None,
-        (GroupKind::Consumer, _) if g.members.is_empty() => {
+        (GroupKind::Consumer, _) if group.members.is_empty() => {
             (OtherAssignor, "it has no members, so no load is measured".into())
         }
-        (GroupKind::Consumer, name) if g.config.chosen_assignor() == Some(LOAD_ASSIGNOR) => (
+        (GroupKind::Consumer, name) if group.config.chosen_assignor() == Some(LOAD_ASSIGNOR) => (
             OtherAssignor,
             format!("its members request the {name} assignor, which topic joins depend on"),
         ),
@@ -161,16 +162,16 @@ fn unused(g: &Group, default_assignor: &str) -> Option<LoadProblem> {
     Some(LoadProblem { kind, detail })
 }
 
-fn missing_measurements(g: &Group, of: &Measurements) -> Vec<LoadProblem> {
+fn missing_measurements(group: &Group, of: &Measurements) -> Vec<LoadProblem> {
     let history = &of.measured.history;
     let problem = |kind, detail| LoadProblem { kind, detail };
-    if g.has_kafka_members() {
+    if group.has_kafka_members() {
         let detail = |why| format!("the load of the consumers is unknown: {why}");
         let unreadable = |why| problem(LoadProblemKind::OffsetsUnreadable, detail(why));
         return history.offsets_problem().map(unreadable).into_iter().collect();
     }
     let (mut silent, mut other) = (Vec::new(), Vec::new());
-    for (id, m) in g.members.iter().filter(|(_, m)| !m.assigned.is_empty()) {
+    for (id, m) in group.members.iter().filter(|(_, m)| !m.assigned.is_empty()) {
         // A member is judged when two slots have ended since its join.
         let is_new = (of.wall_ms.saturating_sub(2 * SLOT_MS)..=of.wall_ms + SLOT_MS)
             .contains(&(m.joined_at.0 / 1_000));

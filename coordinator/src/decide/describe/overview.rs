@@ -82,67 +82,69 @@ pub struct OverviewTimes {
     pub shard_ms: u64,
 }
 
-pub fn group_overview(g: &Group, image: &Metadata, times: OverviewTimes) -> GroupOverview {
-    let counts = match g.kind() {
+pub fn group_overview(group: &Group, image: &Metadata, times: OverviewTimes) -> GroupOverview {
+    let counts = match group.kind() {
         GroupKind::Classic(classic) => classic_partitions(classic, image),
-        GroupKind::Consumer | GroupKind::Streams(_) => Some(consumer_partitions(g)),
+        GroupKind::Consumer | GroupKind::Streams(_) => Some(consumer_partitions(group)),
     };
     let (partitions, owned) = counts.unzip();
     let unowned = partitions.zip(owned).map(|(all, owned)| all.saturating_sub(owned));
-    let problem = find_problem(g, image, unowned.unwrap_or(0), times);
-    GroupOverview { partitions, unowned, problem, is_streams: g.is_streams() }
+    let problem = find_problem(group, image, unowned.unwrap_or(0), times);
+    GroupOverview { partitions, unowned, problem, is_streams: group.is_streams() }
 }
 
 /// The number of partitions of the subscribed topics, and how many of them members have.
-fn consumer_partitions(g: &Group) -> (u64, u64) {
-    let all = g.topics.values().map(|t| t.partitions as u64).sum();
+fn consumer_partitions(group: &Group) -> (u64, u64) {
+    let all = group.topics.values().map(|t| t.partitions as u64).sum();
     let is_owned =
-        |(p, o): &(&Partition, &Owner)| o.state != OwnerState::Held && g.is_assignable(p);
+        |(p, o): &(&Partition, &Owner)| o.state != OwnerState::Held && group.is_assignable(p);
     // In a stable group the owner map contains nothing else.
-    let owned = if g.state() == GroupState::Stable && g.holds.is_empty() {
-        g.owners.len()
+    let owned = if group.state() == GroupState::Stable && group.holds.is_empty() {
+        group.owners.len()
     } else {
-        g.owners.iter().filter(is_owned).count()
+        group.owners.iter().filter(is_owned).count()
     };
     (all, owned as u64)
 }
 
-fn classic_partitions(c: &ClassicGroup, image: &Metadata) -> Option<(u64, u64)> {
-    let topics = classic_subscriptions(c)?;
+fn classic_partitions(classic: &ClassicGroup, image: &Metadata) -> Option<(u64, u64)> {
+    let topics = classic_subscriptions(classic)?;
     let all = topics.iter().filter_map(|t| image.topics.get(t)).map(|t| t.partitions as u64).sum();
-    let assignments = c.members.values().map(|m| {
+    let assignments = classic.members.values().map(|m| {
         ConsumerProtocolAssignment::decode(&m.assignment.0).map_or(0, |a| a.partitions.len() as u64)
     });
     Some((all, assignments.sum()))
 }
 
 fn find_problem(
-    g: &Group,
+    group: &Group,
     image: &Metadata,
     unowned: u64,
     times: OverviewTimes,
 ) -> Option<GroupProblem> {
-    let last_change = g.history.named.values().max().map(|at| times.wall_ms.saturating_sub(*at));
-    let abandoned = g.abandoned_at_ms.map(|at| times.wall_ms.saturating_sub(at));
-    let (text, for_ms, tolerated_ms) = match g.state() {
-        _ if g.quarantined.is_some() => {
+    let last_change =
+        group.history.named.values().max().map(|at| times.wall_ms.saturating_sub(*at));
+    let abandoned = group.abandoned_at_ms.map(|at| times.wall_ms.saturating_sub(at));
+    let (text, for_ms, tolerated_ms) = match group.state() {
+        _ if group.quarantined.is_some() => {
             ("quarantined after a fault: run `baton group repair`".into(), None, 0)
         }
-        GroupState::Empty if g.keys_count() > 0 && unowned == 0 => return None, // all are suspended
+        GroupState::Empty if group.keys_count() > 0 && unowned == 0 => return None, // all are suspended
         GroupState::Empty if abandoned.is_some_and(|ms| ms < ABANDONED_MS) => {
             ("no members: the last one stopped without leaving".into(), abandoned, 0)
         }
-        GroupState::Empty if g.keys_count() > 0 => {
-            (format!("no members, but {}", count(g.keys_count(), "key")), last_change, EMPTY_MS)
+        GroupState::Empty if group.keys_count() > 0 => {
+            (format!("no members, but {}", count(group.keys_count(), "key")), last_change, EMPTY_MS)
         }
-        GroupState::Empty if !g.is_blank() && !g.offsets.is_empty() => {
-            let text = format!("no members, but {}", count(g.offsets.len(), "committed offset"));
+        GroupState::Empty if !group.is_blank() && !group.offsets.is_empty() => {
+            let text =
+                format!("no members, but {}", count(group.offsets.len(), "committed offset"));
             (text, last_change, EMPTY_MS)
         }
         GroupState::Empty | GroupState::Dead => return None,
-        GroupState::Stable => (permanent_defect(g, image, unowned)?, None, 0),
+        GroupState::Stable => (permanent_defect(group, image, unowned)?, None, 0),
         _ => {
-            let (text, for_ms) = delay(g, times);
+            let (text, for_ms) = delay(group, times);
             (text, for_ms.or(last_change), REBALANCE_MS)
         }
     };
@@ -151,26 +153,26 @@ fn find_problem(
 }
 
 /// What is wrong with a group that waits for nothing.
-fn permanent_defect(g: &Group, image: &Metadata, unowned: u64) -> Option<String> {
-    if let Some(topic) = topic_without_records(g, image) {
+fn permanent_defect(group: &Group, image: &Metadata, unowned: u64) -> Option<String> {
+    if let Some(topic) = topic_without_records(group, image) {
         return Some(format!(
             "members receive no records from {topic}: a topic created over HTTP hides the Kafka \
              topic of the same name. Run `baton topic delete {topic}`"
         ));
     }
-    if let Some(problem) = streams::problem(g) {
+    if let Some(problem) = streams::problem(group) {
         return Some(problem);
     }
-    if let Some(withheld) = find_withheld(g) {
+    if let Some(withheld) = find_withheld(group) {
         return Some(withheld.to_string());
     }
-    let subscribed = g.subscribed_topics();
-    let missing: Vec<&TopicName> = missing_topics(g, &subscribed).collect();
+    let subscribed = group.subscribed_topics();
+    let missing: Vec<&TopicName> = missing_topics(group, &subscribed).collect();
     if !missing.is_empty() {
         let number = missing.len() as u64;
         return Some(describe_missing(missing, number));
     }
-    match (g.keys_count(), subscribed.contains(keys_topic())) {
+    match (group.keys_count(), subscribed.contains(keys_topic())) {
         (0, true) => {
             return Some("members are waiting for keys: add some with `baton keys add`".into());
         }
@@ -180,11 +182,11 @@ fn permanent_defect(g: &Group, image: &Metadata, unowned: u64) -> Option<String>
         }
         _ => {}
     }
-    if g.target_inputs.unplaced > 0 {
-        let noun = if g.topics.keys().all(TopicName::is_keys) { "key" } else { "partition" };
+    if group.target_inputs.unplaced > 0 {
+        let noun = if group.topics.keys().all(TopicName::is_keys) { "key" } else { "partition" };
         return Some(format!(
             "no member has room for {}: start more workers, or raise their `max_partitions`",
-            count(g.target_inputs.unplaced as usize, noun)
+            count(group.target_inputs.unplaced as usize, noun)
         ));
     }
     (unowned > 0).then(|| format!("no member gets {}", count(unowned as usize, "partition")))
@@ -192,8 +194,8 @@ fn permanent_defect(g: &Group, image: &Metadata, unowned: u64) -> Option<String>
 
 /// A topic that a member of Kafka's consumer protocol subscribes to, and that exists only in Baton.
 /// The member cannot read it, because its records would be at the upstream.
-fn topic_without_records<'a>(g: &'a Group, image: &Metadata) -> Option<&'a TopicName> {
-    let of_kafka = g.members.values().filter(|m| match m.kind() {
+fn topic_without_records<'a>(group: &'a Group, image: &Metadata) -> Option<&'a TopicName> {
+    let of_kafka = group.members.values().filter(|m| match m.kind() {
         MemberKind::Consumer | MemberKind::Streams(_) => true,
         MemberKind::Http | MemberKind::Classic(_) => false,
     });
@@ -202,23 +204,23 @@ fn topic_without_records<'a>(g: &'a Group, image: &Metadata) -> Option<&'a Topic
 }
 
 /// What a rebalance waits for, and for how long.
-fn delay(g: &Group, times: OverviewTimes) -> (String, Option<u64>) {
-    let rebalancing = g.rebalancing_since.map(|since| times.shard_ms.saturating_sub(since));
+fn delay(group: &Group, times: OverviewTimes) -> (String, Option<u64>) {
+    let rebalancing = group.rebalancing_since.map(|since| times.shard_ms.saturating_sub(since));
     let mut blockers: BTreeMap<(&MemberId, bool), usize> = BTreeMap::new();
-    for (_, owner) in blocked_partitions(g) {
+    for (_, owner) in blocked_partitions(group) {
         *blockers.entry((&owner.member, owner.state == OwnerState::Held)).or_default() += 1;
     }
     let Some(((member, is_held), partitions)) = blockers.into_iter().max_by_key(|(_, n)| *n) else {
         return ("the rebalance is not complete".into(), rebalancing);
     };
-    let partitions = count(partitions, noun(g.is_streams()));
+    let partitions = count(partitions, noun(group.is_streams()));
     let text = if is_held {
         format!("{partitions} of {member}, which was removed, may still be in use")
     } else {
         format!("waiting for {member} to release {partitions}")
     };
     // The member may have changed last long before the rebalance.
-    let unchanged = g.history.named.get(member).map(|at| times.wall_ms.saturating_sub(*at));
+    let unchanged = group.history.named.get(member).map(|at| times.wall_ms.saturating_sub(*at));
     (text, rebalancing.into_iter().chain(unchanged).min())
 }
 
@@ -232,15 +234,16 @@ fn count(number: usize, noun: &str) -> String {
 }
 
 /// The partitions that keep members from reaching their targets, with their current owners.
-pub fn blocked_partitions(g: &Group) -> impl Iterator<Item = (&Partition, &Owner)> {
-    let mut missing: BTreeSet<&Partition> = g
+pub fn blocked_partitions(group: &Group) -> impl Iterator<Item = (&Partition, &Owner)> {
+    let mut missing: BTreeSet<&Partition> = group
         .members
         .iter()
-        .filter_map(|(id, m)| g.target.get(id).map(|t| (m, t)))
+        .filter_map(|(id, m)| group.target.get(id).map(|t| (m, t)))
         .flat_map(|(m, t)| t.iter().filter(|p| !m.assigned.contains_key(p)))
         .collect();
     // No member waits for a removed or suspended key, but its owner delays the rebalance.
-    let pending = g.members.values().filter(|_| g.keys.is_some()).flat_map(|m| m.pending.keys());
-    missing.extend(pending.filter(|p| p.topic.is_keys() && !g.is_assignable(p)));
-    missing.into_iter().filter_map(|p| g.owners.get(p).map(|o| (p, o)))
+    let pending =
+        group.members.values().filter(|_| group.keys.is_some()).flat_map(|m| m.pending.keys());
+    missing.extend(pending.filter(|p| p.topic.is_keys() && !group.is_assignable(p)));
+    missing.into_iter().filter_map(|p| group.owners.get(p).map(|o| (p, o)))
 }

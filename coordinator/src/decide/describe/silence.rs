@@ -23,10 +23,10 @@ pub struct Silence {
 }
 
 /// Describes the silent members of a group. None if every member with partitions is heard.
-pub fn group_silence(g: &Group, timing: &dyn Timing) -> Option<Silence> {
+pub fn group_silence(group: &Group, timing: &dyn Timing) -> Option<Silence> {
     let mut found: Option<Silence> = None;
-    for (member, for_ms) in silent_members(g, timing) {
-        let partitions = partitions_in_use(g, &member).len() as u64;
+    for (member, for_ms) in silent_members(group, timing) {
+        let partitions = partitions_in_use(group, &member).len() as u64;
         if partitions == 0 {
             continue;
         }
@@ -47,9 +47,9 @@ pub fn group_silence(g: &Group, timing: &dyn Timing) -> Option<Silence> {
 
 /// The members whose next heartbeat is late by more than its interval, with the time since the last
 /// one, ms. After a change of the leader the time begins again.
-pub fn silent_members(g: &Group, timing: &dyn Timing) -> BTreeMap<MemberId, u64> {
+pub fn silent_members(group: &Group, timing: &dyn Timing) -> BTreeMap<MemberId, u64> {
     let mut silent = BTreeMap::new();
-    let mut sessions = timing.sessions(g.kind()).peekable();
+    let mut sessions = timing.sessions(group.kind()).peekable();
     let mut check = |id: &MemberId, session_ms: u64, interval_ms: u64| {
         while sessions.next_if(|(other, _)| *other < id).is_some() {}
         let Some((_, remaining)) = sessions.next_if(|(other, _)| *other == id) else { return };
@@ -60,16 +60,18 @@ pub fn silent_members(g: &Group, timing: &dyn Timing) -> BTreeMap<MemberId, u64>
             silent.insert(id.clone(), age);
         }
     };
-    for (id, m) in &g.members {
+    for (id, m) in &group.members {
         let interval_ms = match m.kind() {
             MemberKind::Classic(_) => m.session_enforced_ms / CLASSIC_HEARTBEATS,
-            MemberKind::Consumer => g.heartbeat_interval_ms().max(g.config.kafka_interval_ms()),
-            MemberKind::Http | MemberKind::Streams(_) => g.heartbeat_interval_ms(),
+            MemberKind::Consumer => {
+                group.heartbeat_interval_ms().max(group.config.kafka_interval_ms())
+            }
+            MemberKind::Http | MemberKind::Streams(_) => group.heartbeat_interval_ms(),
         };
         check(id, m.session_enforced_ms, interval_ms);
     }
     // During a rebalance the members wait for responses instead of sending heartbeats.
-    if let Some(c) = g.as_classic().filter(|c| c.phase == ClassicPhase::Stable) {
+    if let Some(c) = group.as_classic().filter(|c| c.phase == ClassicPhase::Stable) {
         for (id, m) in &c.members {
             check(id, m.session_timeout_ms, m.session_timeout_ms / CLASSIC_HEARTBEATS);
         }
@@ -84,10 +86,10 @@ const LATE_MIN_MS: u64 = 1_000;
 const CLASSIC_HEARTBEATS: u64 = 3;
 
 /// The partitions that a member may use.
-pub fn partitions_in_use(g: &Group, member: &MemberId) -> Vec<Partition> {
-    let partitions = match g.kind() {
+pub fn partitions_in_use(group: &Group, member: &MemberId) -> Vec<Partition> {
+    let partitions = match group.kind() {
         GroupKind::Consumer | GroupKind::Streams(_) => {
-            g.members.get(member).map(|m| partitions_of(m))
+            group.members.get(member).map(|m| partitions_of(m))
         }
         GroupKind::Classic(c) => c
             .members

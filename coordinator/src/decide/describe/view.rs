@@ -46,19 +46,19 @@ pub struct LeaderTimes {
 
 impl LeaderTimes {
     pub fn of(
-        g: &Group,
+        group: &Group,
         wall_us: u64,
         shard_ms: u64,
         timing: &dyn Timing,
         checkup: Checkup,
     ) -> Self {
         let mut holds = BTreeMap::new();
-        for h in g.holds.values() {
+        for h in group.holds.values() {
             let process = (h.member.clone(), h.incarnation);
             holds.entry(process).or_insert_with(|| timing.hold_remaining(&h.member, h.incarnation));
         }
         let (mut revocations, mut preparations) = (BTreeMap::new(), BTreeMap::new());
-        for (id, m) in &g.members {
+        for (id, m) in &group.members {
             for asked_at in m.upcoming.moves.values().map(|x| x.asked_at) {
                 let timer = || Timer::ExpirePreparation { member: id.clone(), asked_at };
                 preparations.entry(asked_at).or_insert_with(|| timing.remaining(&timer()));
@@ -75,39 +75,40 @@ impl LeaderTimes {
             Some((id.clone(), timing.remaining(&Timer::RetryPreparation { member: id.clone() })?))
         };
         let retries = checkup.health.postponed.keys().filter_map(retry).collect();
-        let sessions = timing.sessions(g.kind());
+        let sessions = timing.sessions(group.kind());
         Self {
             now_ms: wall_us / 1000,
             sessions: sessions.map(|(id, ms)| (id.clone(), ms)).collect(),
-            silent: silent_members(g, timing),
+            silent: silent_members(group, timing),
             revocations,
             preparations,
             holds,
             retries,
             shard_ms,
-            silence: group_silence(g, timing),
+            silence: group_silence(group, timing),
             checkup,
         }
     }
     fn session_remaining(&self, id: &MemberId) -> u64 {
         self.sessions.get(id).copied().unwrap_or(0)
     }
-    fn since_last_change(&self, g: &Group, id: &MemberId) -> u64 {
-        g.history.named.get(id).map_or(0, |at| self.now_ms.saturating_sub(*at))
+    fn since_last_change(&self, group: &Group, id: &MemberId) -> u64 {
+        group.history.named.get(id).map_or(0, |at| self.now_ms.saturating_sub(*at))
     }
     fn hold_remaining(&self, member: &MemberId, incarnation: Incarnation) -> u64 {
         self.holds.get(&(member.clone(), incarnation)).copied().unwrap_or(0)
     }
     /// The longest time until a partition is free that a member is to release.
-    fn release_remaining(&self, id: &MemberId, m: &Member, p: &Partition) -> u64 {
+    fn release_remaining(&self, id: &MemberId, member: &Member, partition: &Partition) -> u64 {
         let remaining = |at| self.revocations.get(&(id.clone(), at)).copied();
-        if let Some(taken) = m.taken(p) {
-            return remaining(taken.at).unwrap_or(m.session_enforced_ms);
+        if let Some(taken) = member.taken(partition) {
+            return remaining(taken.at).unwrap_or(member.session_enforced_ms);
         }
-        let confirmation = m.pending.get(p).and_then(|x| remaining(x.revoked_at));
-        let report = if is_unseen(m, p) { m.revocation_ms() } else { 0 };
+        let confirmation = member.pending.get(partition).and_then(|x| remaining(x.revoked_at));
+        let report = if is_unseen(member, partition) { member.revocation_ms() } else { 0 };
         // What a member does not confirm is free one session later.
-        let removal = report + confirmation.unwrap_or(m.revocation_ms()) + m.session_enforced_ms;
+        let removal =
+            report + confirmation.unwrap_or(member.revocation_ms()) + member.session_enforced_ms;
         if self.silent.contains_key(id) { removal.min(self.session_remaining(id)) } else { removal }
     }
 }
@@ -117,14 +118,14 @@ impl LeaderTimes {
 const RESTORED_REVISIONS: u64 = 60_000_000;
 
 /// When the member joined, in wall-clock ms. 0 if its revision does not tell.
-fn joined_at_ms(m: &Member, times: &LeaderTimes, image: &Metadata) -> u64 {
-    let (revision, floor) = (m.joined_at.0, image.floors.token);
+fn joined_at_ms(member: &Member, times: &LeaderTimes, image: &Metadata) -> u64 {
+    let (revision, floor) = (member.joined_at.0, image.floors.token);
     let is_restored = floor > 0 && (floor..floor + RESTORED_REVISIONS).contains(&revision);
     let is_future = revision / 1_000 > times.now_ms + 1_000;
     if is_restored || is_future { 0 } else { revision / 1_000 }
 }
 
-fn preparations(g: &Group, m: &Member, times: &LeaderTimes) -> Vec<PreparationView> {
+fn preparations(group: &Group, member: &Member, times: &LeaderTimes) -> Vec<PreparationView> {
     let view = |(p, x, is_standby): (&Partition, &Preparation, bool)| PreparationView {
         partition: p.clone(),
         is_standby,
@@ -135,34 +136,35 @@ fn preparations(g: &Group, m: &Member, times: &LeaderTimes) -> Vec<PreparationVi
         },
     };
     // A member does not prepare what it works on.
-    let is_shown = |p: &Partition| g.preparation(m, p).is_some() && !m.assigned.contains_key(p);
-    m.upcoming.iter().filter(|(p, ..)| is_shown(p)).map(view).collect()
+    let is_shown =
+        |p: &Partition| group.preparation(member, p).is_some() && !member.assigned.contains_key(p);
+    member.upcoming.iter().filter(|(p, ..)| is_shown(p)).map(view).collect()
 }
 
-fn details(g: &Group, m: &Member, times: &LeaderTimes, image: &Metadata) -> MemberDetails {
+fn details(group: &Group, member: &Member, times: &LeaderTimes, image: &Metadata) -> MemberDetails {
     MemberDetails {
-        client: m.client.clone(),
-        rack: m.rack.clone(),
-        classic: m.is_classic(),
-        http: !m.is_kafka(),
-        joined_at_ms: joined_at_ms(m, times, image),
-        session_ms: m.session_enforced_ms,
-        standby: m.as_streams().map(|s| s.standby.clone()).unwrap_or_default(),
-        profile: m.profile,
-        hands_over: m.hands_over(),
-        upcoming: preparations(g, m, times),
+        client: member.client.clone(),
+        rack: member.rack.clone(),
+        classic: member.is_classic(),
+        http: !member.is_kafka(),
+        joined_at_ms: joined_at_ms(member, times, image),
+        session_ms: member.session_enforced_ms,
+        standby: member.as_streams().map(|s| s.standby.clone()).unwrap_or_default(),
+        profile: member.profile,
+        hands_over: member.hands_over(),
+        upcoming: preparations(group, member, times),
     }
 }
 
 /// The description of a group for operators.
 pub fn group_view(
     group: &GroupId,
-    g: &Group,
+    stored_group: &Group,
     default_assignor: &str,
     times: &LeaderTimes,
     image: &Metadata,
 ) -> GroupView {
-    let members = g.members.iter().map(|(id, m)| MemberView {
+    let members = stored_group.members.iter().map(|(id, m)| MemberView {
         member: id.clone(),
         instance_id: m.instance_id.clone(),
         incarnation: m.incarnation,
@@ -170,112 +172,124 @@ pub fn group_view(
         member_state: member_state(m),
         assigned: m.assigned.keys().cloned().collect(),
         pending_revocation: m.pending.keys().cloned().collect(),
-        target: target_of(g, id).cloned().collect(),
+        target: target_of(stored_group, id).cloned().collect(),
         session_remaining_ms: times.session_remaining(id),
         subscribed: m.subscribed.clone(),
         regex: m.regex.clone(),
-        details: details(g, m, times, image),
+        details: details(stored_group, m, times, image),
         draining: m.draining,
     });
-    let classic_members = g.as_classic().into_iter().flat_map(|classic| &classic.members);
-    let holds = g.holds.iter().map(|(p, h)| HoldView {
+    let classic_members =
+        stored_group.as_classic().into_iter().flat_map(|classic| &classic.members);
+    let holds = stored_group.holds.iter().map(|(p, h)| HoldView {
         partition: p.clone(),
         member: h.member.clone(),
         remaining_ms: times.hold_remaining(&h.member, h.incarnation),
         incarnation: Some(h.incarnation),
     });
-    let (mut partitions, assignor) = match g.kind() {
-        GroupKind::Consumer => (free_partitions(g, &g.topics), g.assignor(default_assignor)),
-        GroupKind::Classic(c) => (classic_partitions(g, c, image), default_assignor),
-        GroupKind::Streams(_) => (free_partitions(g, &g.topics), ASSIGNOR),
+    let (mut partitions, assignor) = match stored_group.kind() {
+        GroupKind::Consumer => (
+            free_partitions(stored_group, &stored_group.topics),
+            stored_group.assignor(default_assignor),
+        ),
+        GroupKind::Classic(c) => (classic_partitions(stored_group, c, image), default_assignor),
+        GroupKind::Streams(_) => (free_partitions(stored_group, &stored_group.topics), ASSIGNOR),
     };
-    for (p, o) in &g.owners {
+    for (p, o) in &stored_group.owners {
         let (owner, token) = (Some(o.member.clone()), Some(o.token));
         partitions
             .insert(p.clone(), OwnerView { partition: p.clone(), owner, token, state: o.state });
     }
-    let keys = g.keys.iter().flat_map(|table| table.all());
+    let keys = stored_group.keys.iter().flat_map(|table| table.all());
     GroupView {
         group: group.clone(),
-        state: state(g, times),
-        group_epoch: g.epoch,
-        target_epoch: g.target_epoch,
+        state: state(stored_group, times),
+        group_epoch: stored_group.epoch,
+        target_epoch: stored_group.target_epoch,
         assignor: assignor.into(),
         members: members.collect(),
-        stuck_because: list_blockers(g, times),
+        stuck_because: list_blockers(stored_group, times),
         holds: holds.collect(),
         partitions: partitions.into_values().collect(),
-        quarantined: g.quarantined.clone(),
-        classic: g.as_classic().cloned().map(Box::new),
+        quarantined: stored_group.quarantined.clone(),
+        classic: stored_group.as_classic().cloned().map(Box::new),
         classic_sessions: classic_members
             .map(|(id, _)| (id.clone(), times.session_remaining(id)))
             .collect(),
-        missing_topics: group_subscription(g)
+        missing_topics: group_subscription(stored_group)
             .into_iter()
             .filter(|t| !image.topics.contains_key(t) && !t.is_keys())
             .collect(),
-        paused_for_ms: g.pause.map(|p| p.remaining_ms(times.now_ms)),
-        is_streams: g.is_streams(),
+        paused_for_ms: stored_group.pause.map(|p| p.remaining_ms(times.now_ms)),
+        is_streams: stored_group.is_streams(),
         keys: keys.map(|(number, key)| (*number, key.name.clone())).collect(),
-        unplaced: g.target_inputs.unplaced,
-        health: health(g, times, image),
+        unplaced: stored_group.target_inputs.unplaced,
+        health: health(stored_group, times, image),
     }
 }
 
 /// Programs that wait for a drain give up once the group is stable, so it is not while more moves
 /// are expected.
-fn state(g: &Group, times: &LeaderTimes) -> GroupState {
-    let is_draining = times.checkup.awaits_start(g)
-        && g.members.values().any(|m| m.draining && !m.assigned.is_empty());
-    match g.state() {
+fn state(group: &Group, times: &LeaderTimes) -> GroupState {
+    let is_draining = times.checkup.awaits_start(group)
+        && group.members.values().any(|m| m.draining && !m.assigned.is_empty());
+    match group.state() {
         GroupState::Stable if is_draining => GroupState::Reconciling,
         state => state,
     }
 }
 
-fn health(g: &Group, times: &LeaderTimes, image: &Metadata) -> HealthView {
+fn health(group: &Group, times: &LeaderTimes, image: &Metadata) -> HealthView {
     let checkup = &times.checkup;
-    let overview =
-        group_overview(g, image, OverviewTimes { wall_ms: times.now_ms, shard_ms: times.shard_ms })
-            .with_silence(times.silence.as_ref())
-            .with_stalls(group_stalls(g, &checkup.health, checkup.now).as_ref());
+    let overview = group_overview(
+        group,
+        image,
+        OverviewTimes { wall_ms: times.now_ms, shard_ms: times.shard_ms },
+    )
+    .with_silence(times.silence.as_ref())
+    .with_stalls(group_stalls(group, &checkup.health, checkup.now).as_ref());
     HealthView {
         problem: overview.problem.map(|p| p.text),
-        ..health_view(g, checkup, &times.retries)
+        ..health_view(group, checkup, &times.retries)
     }
 }
 
 /// Without keys that were removed since the target was computed.
-fn target_of<'a>(g: &'a Group, id: &MemberId) -> impl Iterator<Item = &'a Partition> + use<'a> {
-    g.target.get(id).into_iter().flatten().filter(|p| !p.topic.is_keys() || g.is_assignable(p))
+fn target_of<'a>(group: &'a Group, id: &MemberId) -> impl Iterator<Item = &'a Partition> + use<'a> {
+    group
+        .target
+        .get(id)
+        .into_iter()
+        .flatten()
+        .filter(|p| !p.topic.is_keys() || group.is_assignable(p))
 }
 
 /// A static member that has left for a while has nothing to give back (KAFKA-20641).
-fn member_state(m: &Member) -> MemberState {
-    if m.epoch == STATIC_LEAVE_EPOCH { MemberState::Stable } else { m.state }
+fn member_state(member: &Member) -> MemberState {
+    if member.epoch == STATIC_LEAVE_EPOCH { MemberState::Stable } else { member.state }
 }
 
 fn free_partitions(
-    g: &Group,
+    group: &Group,
     topics: &BTreeMap<TopicName, TopicMetadata>,
 ) -> BTreeMap<Partition, OwnerView> {
     let free = |p: Partition| {
         (p.clone(), OwnerView { partition: p, owner: None, token: None, state: OwnerState::Free })
     };
-    let suspended = g.suspensions().map(|(number, _)| key_partition(number));
-    g.partitions_in(topics).chain(suspended).map(free).collect()
+    let suspended = group.suspensions().map(|(number, _)| key_partition(number));
+    group.partitions_in(topics).chain(suspended).map(free).collect()
 }
 
 /// The partitions of the topics that classic consumers subscribe to. One of the members assigns
 /// them, without tokens.
 fn classic_partitions(
-    g: &Group,
-    c: &ClassicGroup,
+    group: &Group,
+    classic: &ClassicGroup,
     image: &Metadata,
 ) -> BTreeMap<Partition, OwnerView> {
-    let Some(topics) = classic_subscriptions(c) else { return BTreeMap::new() };
-    let mut partitions = free_partitions(g, &topic_metadata(image, &topics));
-    for (id, m) in &c.members {
+    let Some(topics) = classic_subscriptions(classic) else { return BTreeMap::new() };
+    let mut partitions = free_partitions(group, &topic_metadata(image, &topics));
+    for (id, m) in &classic.members {
         let assignment = ConsumerProtocolAssignment::decode(&m.assignment.0).unwrap_or_default();
         for partition in assignment.partitions {
             let owner = OwnerView {
@@ -292,11 +306,11 @@ fn classic_partitions(
 
 /// All topics that the members of a group subscribe to, in all protocols. Without the internal topics
 /// of a Kafka Streams application, which nobody has to create.
-fn group_subscription(g: &Group) -> BTreeSet<TopicName> {
-    match g.kind() {
-        GroupKind::Consumer => g.subscribed_topics(),
+fn group_subscription(group: &Group) -> BTreeSet<TopicName> {
+    match group.kind() {
+        GroupKind::Consumer => group.subscribed_topics(),
         GroupKind::Classic(c) => classic_subscriptions(c).unwrap_or_default(),
-        GroupKind::Streams(_) if g.members.is_empty() => BTreeSet::new(),
+        GroupKind::Streams(_) if group.members.is_empty() => BTreeSet::new(),
         GroupKind::Streams(s) => {
             s.topology.subtopologies.values().flat_map(|s| &s.sources).cloned().collect()
         }
@@ -305,26 +319,26 @@ fn group_subscription(g: &Group) -> BTreeSet<TopicName> {
 
 /// The partitions that stand still or keep members from reaching their targets, with the members that
 /// still own or hold them. During a pause also the free partitions of members that left.
-fn list_blockers(g: &Group, times: &LeaderTimes) -> Vec<StuckView> {
+fn list_blockers(group: &Group, times: &LeaderTimes) -> Vec<StuckView> {
     let mut all: BTreeMap<Partition, StuckView> = BTreeMap::new();
-    for (p, o) in blocked_partitions(g) {
+    for (p, o) in blocked_partitions(group) {
         let at_most_ms = if o.state == OwnerState::Held {
             times.hold_remaining(&o.member, o.incarnation)
         } else {
-            g.members.get(&o.member).map_or(0, |m| times.release_remaining(&o.member, m, p))
+            group.members.get(&o.member).map_or(0, |m| times.release_remaining(&o.member, m, p))
         };
         let stuck = StuckView {
             member: o.member.clone(),
             partition: p.clone(),
-            since_ms: times.since_last_change(g, &o.member),
+            since_ms: times.since_last_change(group, &o.member),
             at_most_ms,
-            reason: delay_reason(g, p, o),
+            reason: delay_reason(group, p, o),
         };
         all.insert(p.clone(), stuck);
     }
-    let during_pause = if g.pause.is_some() { " after the pause" } else { "" };
+    let during_pause = if group.pause.is_some() { " after the pause" } else { "" };
     for (member, silent_ms) in &times.silent {
-        for p in partitions_in_use(g, member) {
+        for p in partitions_in_use(group, member) {
             let stuck = StuckView {
                 member: member.clone(),
                 partition: p.clone(),
@@ -338,21 +352,24 @@ fn list_blockers(g: &Group, times: &LeaderTimes) -> Vec<StuckView> {
             all.insert(p, stuck);
         }
     }
-    all.into_values().chain(free_places(g, times)).collect()
+    all.into_values().chain(free_places(group, times)).collect()
 }
 
 /// The partitions that are free because rebalancing is paused.
 fn free_places<'a>(
-    g: &'a Group,
+    group: &'a Group,
     times: &'a LeaderTimes,
 ) -> impl Iterator<Item = StuckView> + use<'a> {
-    let left = g.target.iter().filter(|(m, _)| g.pause.is_some() && !g.members.contains_key(m));
-    let free = left.flat_map(|(m, _)| target_of(g, m).map(move |p| (m, p)));
-    free.filter(|(_, p)| !g.owners.contains_key(p)).map(|(m, p)| StuckView {
+    let left = group
+        .target
+        .iter()
+        .filter(|(m, _)| group.pause.is_some() && !group.members.contains_key(m));
+    let free = left.flat_map(|(m, _)| target_of(group, m).map(move |p| (m, p)));
+    free.filter(|(_, p)| !group.owners.contains_key(p)).map(|(m, p)| StuckView {
         member: m.clone(),
         partition: p.clone(),
-        since_ms: times.since_last_change(g, m),
-        at_most_ms: g.pause.map_or(0, |pause| pause.remaining_ms(times.now_ms)),
+        since_ms: times.since_last_change(group, m),
+        at_most_ms: group.pause.map_or(0, |pause| pause.remaining_ms(times.now_ms)),
         reason: format!(
             "{m} left while rebalancing is paused: the partition is free until a member joins or \
              the pause ends"
@@ -360,24 +377,24 @@ fn free_places<'a>(
     })
 }
 
-fn is_unseen(m: &Member, p: &Partition) -> bool {
-    m.assigned.get(p).is_some_and(|x| x.is_unseen)
+fn is_unseen(member: &Member, partition: &Partition) -> bool {
+    member.assigned.get(partition).is_some_and(|x| x.is_unseen)
 }
 
 /// What must happen before the partition is free.
-fn delay_reason(g: &Group, p: &Partition, o: &Owner) -> String {
-    let member = &o.member;
-    let pending = g.members.get(member).filter(|m| m.pending.contains_key(p));
-    match (o.state, pending) {
+fn delay_reason(group: &Group, partition: &Partition, owner: &Owner) -> String {
+    let member = &owner.member;
+    let pending = group.members.get(member).filter(|m| m.pending.contains_key(partition));
+    match (owner.state, pending) {
         (OwnerState::Held, _) => format!(
             "{member} was removed and may still use the partition: it is free when one \
              session has passed, or as soon as {member} leaves or joins again"
         ),
-        _ if g.members.get(member).is_some_and(|m| is_unseen(m, p)) => format!(
+        _ if group.members.get(member).is_some_and(|m| is_unseen(m, partition)) => format!(
             "{member} has not finished starting the partition: it is asked to release it after \
              that, or after its rebalance timeout"
         ),
-        (_, Some(m)) if m.taken(p).is_some() => format!(
+        (_, Some(m)) if m.taken(partition).is_some() => format!(
             "{member} has lost the partition and may use it until its last deadline: it is free \
              when one session has passed, or as soon as {member} confirms that it has stopped"
         ),

@@ -31,30 +31,30 @@ pub fn commit(
 /// A member may commit for a partition only under the token by which it owns the partition.
 fn check_member_commit(
     draft: &Draft,
-    g: &Group,
+    group: &Group,
     member: &CommitMember,
-    o: &CommitOffset,
+    offset: &CommitOffset,
 ) -> Result<(), CommitError> {
-    check_offset(o)?;
-    match g.owners.get(&o.partition) {
+    check_offset(offset)?;
+    match group.owners.get(&offset.partition) {
         Some(x)
             if x.member == member.member
                 && x.incarnation == member.incarnation
-                && x.token == o.token =>
+                && x.token == offset.token =>
         {
-            if is_for_deleted_topic(draft, g, &x.member, &o.partition) {
+            if is_for_deleted_topic(draft, group, &x.member, &offset.partition) {
                 return Err(CommitError::UnknownPartition);
             }
         }
         Some(_) => return Err(CommitError::StaleToken),
         // The former owner of a removed key has lost it, as if it had moved.
-        None if !g.has_partition(&o.partition) && !o.partition.topic.is_keys() => {
+        None if !group.has_partition(&offset.partition) && !offset.partition.topic.is_keys() => {
             return Err(CommitError::UnknownPartition);
         }
         None => return Err(CommitError::StaleToken),
     }
-    match g.offsets.get(&o.partition) {
-        Some(have) if have.token == o.token && have.seq > member.commit_seq => {
+    match group.offsets.get(&offset.partition) {
+        Some(have) if have.token == offset.token && have.seq > member.commit_seq => {
             Err(CommitError::StaleCommit)
         }
         _ => Ok(()),
@@ -63,11 +63,17 @@ fn check_member_commit(
 
 /// Whether the topic of a grant or hold was deleted. A new topic of the same name must not inherit
 /// its offset.
-fn is_for_deleted_topic(draft: &Draft, g: &Group, owner: &MemberId, p: &Partition) -> bool {
-    if let Some(held) = g.holds.get(p).and_then(|hold| hold.topic_id) {
-        return topic_id(draft, g, &p.topic).is_none_or(|(current, _)| current != held);
+fn is_for_deleted_topic(
+    draft: &Draft,
+    group: &Group,
+    owner: &MemberId,
+    partition: &Partition,
+) -> bool {
+    if let Some(held) = group.holds.get(partition).and_then(|hold| hold.topic_id) {
+        return topic_id(draft, group, &partition.topic).is_none_or(|(current, _)| current != held);
     }
-    let m = g.members.get(owner);
-    let granted = m.and_then(|m| m.assigned.get(p).or(m.pending.get(p).map(|x| &x.grant)));
-    granted.is_some_and(|x| g.topics.get(&p.topic).is_none_or(|t| t.id != x.topic_id))
+    let m = group.members.get(owner);
+    let granted =
+        m.and_then(|m| m.assigned.get(partition).or(m.pending.get(partition).map(|x| &x.grant)));
+    granted.is_some_and(|x| group.topics.get(&partition.topic).is_none_or(|t| t.id != x.topic_id))
 }

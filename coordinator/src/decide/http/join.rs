@@ -32,44 +32,55 @@ pub struct JoinOutcome {
 
 /// A heartbeat with epoch 0: a first join, its retry, a rejoin after a lapse, or another process
 /// under the same member id (`safety.md` 6–8).
-pub fn join(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOutcome, GroupError> {
+pub fn join(
+    draft: &mut Draft,
+    group: &GroupId,
+    heartbeat: &Heartbeat,
+) -> Result<JoinOutcome, GroupError> {
     if draft.group().is_none() {
         draft.create_group(group);
     }
     begin_claimants(draft);
     let g = require_group(draft, group)?;
-    if !may_have_claimed(g, h) {
-        return admit(draft, group, h);
+    if !may_have_claimed(g, heartbeat) {
+        return admit(draft, group, heartbeat);
     }
-    if g.is_claimant(&h.member, h.incarnation) {
-        return admit(draft, group, &Heartbeat { predecessor_dead: false, ..h.clone() });
+    if g.is_claimant(&heartbeat.member, heartbeat.incarnation) {
+        return admit(draft, group, &Heartbeat { predecessor_dead: false, ..heartbeat.clone() });
     }
-    admit(draft, group, h).inspect(|_| record_claim(draft, h))
+    admit(draft, group, heartbeat).inspect(|_| record_claim(draft, heartbeat))
 }
 
-fn admit(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOutcome, GroupError> {
-    if require_group(draft, group)?.is_fenced(&h.member, h.incarnation) {
+fn admit(
+    draft: &mut Draft,
+    group: &GroupId,
+    heartbeat: &Heartbeat,
+) -> Result<JoinOutcome, GroupError> {
+    if require_group(draft, group)?.is_fenced(&heartbeat.member, heartbeat.incarnation) {
         return Err(GroupError::FencedIncarnation);
     }
-    acknowledge_removal(draft, group, h)?;
+    acknowledge_removal(draft, group, heartbeat)?;
     let g = require_group(draft, group)?;
-    if let Some((instance, holder)) =
-        h.instance_id.as_ref().and_then(|i| g.instances.get(i).map(|m| (i.clone(), m.clone())))
+    if let Some((instance, holder)) = heartbeat
+        .instance_id
+        .as_ref()
+        .and_then(|i| g.instances.get(i).map(|m| (i.clone(), m.clone())))
     {
-        let taken = holder != h.member && g.members.contains_key(&h.member);
+        let taken = holder != heartbeat.member && g.members.contains_key(&heartbeat.member);
         let left = &g.members[&holder];
         if left.epoch == STATIC_LEAVE_EPOCH && !left.is_kafka() && !taken {
-            return rejoin_static_member(draft, group, h, &holder);
+            return rejoin_static_member(draft, group, heartbeat, &holder);
         }
-        if holder != h.member {
+        if holder != heartbeat.member {
             let crash = Crash::of(draft, &holder);
-            replace_stopped_instance(draft, group, h, instance, holder)?;
-            return join_new_member(draft, group, h).inspect(|_| record_crash(draft, crash));
+            replace_stopped_instance(draft, group, heartbeat, instance, holder)?;
+            return join_new_member(draft, group, heartbeat)
+                .inspect(|_| record_crash(draft, crash));
         }
     }
-    match require_group(draft, group)?.members.get(&h.member) {
-        Some(_) => rejoin(draft, group, h),
-        None => join_new_member(draft, group, h),
+    match require_group(draft, group)?.members.get(&heartbeat.member) {
+        Some(_) => rejoin(draft, group, heartbeat),
+        None => join_new_member(draft, group, heartbeat),
     }
 }
 
@@ -79,12 +90,14 @@ fn admit(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOutcom
 fn acknowledge_removal(
     draft: &mut Draft,
     group: &GroupId,
-    h: &Heartbeat,
+    heartbeat: &Heartbeat,
 ) -> Result<(), GroupError> {
     let mut stopped = Vec::new();
-    for (partition, hold) in require_group(draft, group)?.holds_of(&h.member, h.incarnation) {
-        if hold.granted_at > h.assignment_revision {
-            return Err(fenced_removed(draft, h));
+    for (partition, hold) in
+        require_group(draft, group)?.holds_of(&heartbeat.member, heartbeat.incarnation)
+    {
+        if hold.granted_at > heartbeat.assignment_revision {
+            return Err(fenced_removed(draft, heartbeat));
         }
         stopped.push((partition.clone(), hold.token));
     }
@@ -102,25 +115,27 @@ fn acknowledge_removal(
 fn replace_stopped_instance(
     draft: &mut Draft,
     group: &GroupId,
-    h: &Heartbeat,
+    heartbeat: &Heartbeat,
     instance: InstanceId,
     holder: MemberId,
 ) -> Result<(), GroupError> {
     let g = require_group(draft, group)?;
-    let m = &g.members[&holder];
+    let member = &g.members[&holder];
     // `predecessor_dead` covers only processes older than the sender. A departed incarnation was
     // replaced by the holder: this is a late copy of its join (`safety.md` 6).
-    let departed = g.departed.iter().any(|(id, i)| *id == h.member && *i == h.incarnation);
-    let has_left = m.epoch == STATIC_LEAVE_EPOCH;
-    let has_stopped = has_left || (h.declares_dead(m.incarnation) && !m.is_kafka());
-    if !has_stopped || g.members.contains_key(&h.member) || departed {
+    let departed =
+        g.departed.iter().any(|(id, i)| *id == heartbeat.member && *i == heartbeat.incarnation);
+    let has_left = member.epoch == STATIC_LEAVE_EPOCH;
+    let has_stopped =
+        has_left || (heartbeat.declares_dead(member.incarnation) && !member.is_kafka());
+    if !has_stopped || g.members.contains_key(&heartbeat.member) || departed {
         return Err(GroupError::UnreleasedInstanceId { instance, holder });
     }
-    let removal = Removal { fence: true, ..Removal::stopped(m) };
+    let removal = Removal { fence: true, ..Removal::stopped(member) };
     remove_member(draft, &holder, removal);
     let why = if has_left { "has left" } else { "is dead according to its operator" };
-    let cause = format!("{} replaces {holder}, which {why}", h.member);
-    draft.add_history(HistoryKind::Replaced, cause, Some(&h.member));
+    let cause = format!("{} replaces {holder}, which {why}", heartbeat.member);
+    draft.add_history(HistoryKind::Replaced, cause, Some(&heartbeat.member));
     Ok(())
 }
 
@@ -128,7 +143,7 @@ fn replace_stopped_instance(
 fn join_new_member(
     draft: &mut Draft,
     group: &GroupId,
-    h: &Heartbeat,
+    heartbeat: &Heartbeat,
 ) -> Result<JoinOutcome, GroupError> {
     let g = require_group(draft, group)?;
     // Only a new member counts towards the limit, not a returning or replacing process.
@@ -143,66 +158,75 @@ fn join_new_member(
     let freed: Vec<(Partition, FencingToken)> = g
         .holds
         .iter()
-        .filter(|(_, hold)| hold.member == h.member && h.declares_dead(hold.incarnation))
+        .filter(|(_, hold)| {
+            hold.member == heartbeat.member && heartbeat.declares_dead(hold.incarnation)
+        })
         .map(|(p, hold)| (p.clone(), hold.token))
         .collect();
     if !freed.is_empty() {
         release_holds(draft, freed, "the removed member is dead according to its operator");
     }
-    record_join(draft, group, h, None, Vec::new())
+    record_join(draft, group, heartbeat, None, Vec::new())
 }
 
 /// The sender was removed, and its partitions are held.
-pub fn fenced_removed(draft: &Draft, h: &Heartbeat) -> GroupError {
-    let remaining_ms = draft.context.timing.hold_remaining(&h.member, h.incarnation);
+pub fn fenced_removed(draft: &Draft, heartbeat: &Heartbeat) -> GroupError {
+    let remaining_ms =
+        draft.context.timing.hold_remaining(&heartbeat.member, heartbeat.incarnation);
     GroupError::FencedRemoved { remaining_ms }
 }
 
 /// A join under the id of a current member: from the same process, or from another one.
-fn rejoin(draft: &mut Draft, group: &GroupId, h: &Heartbeat) -> Result<JoinOutcome, GroupError> {
-    let Some(m) = require_group(draft, group)?.members.get(&h.member) else {
-        return Err(unknown_member(&h.member));
+fn rejoin(
+    draft: &mut Draft,
+    group: &GroupId,
+    heartbeat: &Heartbeat,
+) -> Result<JoinOutcome, GroupError> {
+    let Some(member) = require_group(draft, group)?.members.get(&heartbeat.member) else {
+        return Err(unknown_member(&heartbeat.member));
     };
-    if m.incarnation != h.incarnation || m.is_kafka() {
+    if member.incarnation != heartbeat.incarnation || member.is_kafka() {
         // A static member that left has stopped. A Kafka member never gives up its id.
-        if m.is_kafka() || (!h.declares_dead(m.incarnation) && m.epoch != STATIC_LEAVE_EPOCH) {
+        if member.is_kafka()
+            || (!heartbeat.declares_dead(member.incarnation) && member.epoch != STATIC_LEAVE_EPOCH)
+        {
             return Err(GroupError::MemberIdInUse {
-                remaining_ms: draft.context.timing.session_remaining(&h.member),
+                remaining_ms: draft.context.timing.session_remaining(&heartbeat.member),
             });
         }
-        let (old, freed) = (m.incarnation, partitions_of(m));
-        let crash = Crash::of(draft, &h.member);
-        return record_join(draft, group, h, Some(old), freed)
+        let (old, freed) = (member.incarnation, partitions_of(member));
+        let crash = Crash::of(draft, &heartbeat.member);
+        return record_join(draft, group, heartbeat, Some(old), freed)
             .inspect(|_| record_crash(draft, crash));
     }
-    if h.assignment_revision > m.assignment_revision {
-        return Err(revision_ahead(m.assignment_revision));
+    if heartbeat.assignment_revision > member.assignment_revision {
+        return Err(revision_ahead(member.assignment_revision));
     }
     // A late copy or a retry of the join that is in force. The response has the full state, and
     // nothing is released.
-    if h.assignment_revision < m.joined_at {
+    if heartbeat.assignment_revision < member.joined_at {
         return Ok(JoinOutcome::default());
     }
-    let freed = m
+    let freed = member
         .grants()
-        .filter(|(.., granted_at)| *granted_at <= h.assignment_revision)
+        .filter(|(.., granted_at)| *granted_at <= heartbeat.assignment_revision)
         .map(|(p, ..)| p.clone())
         .collect();
-    record_join(draft, group, h, None, freed)
+    record_join(draft, group, heartbeat, None, freed)
 }
 
 /// A new process takes the place of a static member that left temporarily.
 fn rejoin_static_member(
     draft: &mut Draft,
     group: &GroupId,
-    h: &Heartbeat,
+    heartbeat: &Heartbeat,
     holder: &MemberId,
 ) -> Result<JoinOutcome, GroupError> {
-    replace_static_member(draft, group, holder, &h.member, h.incarnation);
-    let unresolved = update_metadata(draft, group, h)?;
-    if h.profile.prepares {
-        let cause = format!("{} has returned and has prepared nothing yet", h.member);
-        start_rebalance(draft, group, HistoryKind::Returned, cause, Some(&h.member));
+    replace_static_member(draft, group, holder, &heartbeat.member, heartbeat.incarnation);
+    let unresolved = update_metadata(draft, group, heartbeat)?;
+    if heartbeat.profile.prepares {
+        let cause = format!("{} has returned and has prepared nothing yet", heartbeat.member);
+        start_rebalance(draft, group, HistoryKind::Returned, cause, Some(&heartbeat.member));
     }
     Ok(JoinOutcome { released: Vec::new(), unresolved })
 }
@@ -211,12 +235,12 @@ fn rejoin_static_member(
 fn record_join(
     draft: &mut Draft,
     group: &GroupId,
-    h: &Heartbeat,
+    heartbeat: &Heartbeat,
     replaces: Option<Incarnation>,
     freed: Vec<Partition>,
 ) -> Result<JoinOutcome, GroupError> {
     let Some(g) = draft.group() else { return Ok(JoinOutcome::default()) };
-    let before = g.members.get(&h.member);
+    let before = g.members.get(&heartbeat.member);
     let session = draft.context.metadata.config_of(group).session_timeout_ms;
     let mut old = before.map(|m| MemberMetadata::of(m)).unwrap_or_else(|| MemberMetadata {
         rebalance_timeout_ms: REBALANCE_TIMEOUT_DEFAULT_MS,
@@ -225,11 +249,12 @@ fn record_join(
     if let Some(stated) = &mut old.stated {
         (stated.leaving_ms, stated.hands_over) = (None, false); // a process that joins stays
     }
-    let new = stated_metadata(h).apply_to(&old);
+    let new = stated_metadata(heartbeat).apply_to(&old);
     let is_first_by_name = before.is_none() && new.regex.is_none();
     // Assignors visit static members in the order of their instance ids.
-    let same_place =
-        |m: &Member| h.instance_id.is_none() || m.instance_id.as_ref() == h.instance_id.as_ref();
+    let same_place = |m: &Member| {
+        heartbeat.instance_id.is_none() || m.instance_id.as_ref() == heartbeat.instance_id.as_ref()
+    };
     let unchanged = replaces.is_none()
         && before.is_some_and(|m| {
             // The target has nothing for a process that leaves, and a join ends all preparations.
@@ -237,11 +262,14 @@ fn record_join(
             *m.subscribed == new.subscribed && m.regex == new.regex && had_place
         });
     let joined = Joined {
-        member: h.member.clone(),
+        member: heartbeat.member.clone(),
         protocol: Protocol::Http,
-        incarnation: h.incarnation,
+        incarnation: heartbeat.incarnation,
         replaces,
-        instance_id: h.instance_id.clone().or_else(|| before.and_then(|m| m.instance_id.clone())),
+        instance_id: heartbeat
+            .instance_id
+            .clone()
+            .or_else(|| before.and_then(|m| m.instance_id.clone())),
         // `update_member_metadata` records the new metadata by the rules for changes.
         metadata: old.clone(),
         session_advertised_ms: session,
@@ -253,13 +281,13 @@ fn record_join(
         freed,
     };
     if before.is_none() || replaces.is_some() {
-        draft.effects.push(Effect::NoteHealth(HealthChange::Joined(h.member.clone())));
+        draft.effects.push(Effect::NoteHealth(HealthChange::Joined(heartbeat.member.clone())));
     }
     draft.add_record(Record::Joined(Box::new(joined)));
-    let change = update_member_metadata(draft, &h.member, &old, &new)?;
+    let change = update_member_metadata(draft, &heartbeat.member, &old, &new)?;
     if unchanged && !change.bump {
-        let cause = format!("{} rejoined with epoch 0", h.member);
-        draft.add_history(HistoryKind::Rejoined, cause, Some(&h.member));
+        let cause = format!("{} rejoined with epoch 0", heartbeat.member);
+        draft.add_history(HistoryKind::Rejoined, cause, Some(&heartbeat.member));
         return Ok(JoinOutcome { released: Vec::new(), unresolved: change.unresolved });
     }
     let how = if replaces.is_some() {
@@ -268,7 +296,11 @@ fn record_join(
         "joined"
     };
     let note = missing_topics_note(draft.context.metadata, &new.subscribed);
-    draft.bump_epoch(HistoryKind::Joined, format!("{} {how}{note}", h.member), Some(&h.member));
+    draft.bump_epoch(
+        HistoryKind::Joined,
+        format!("{} {how}{note}", heartbeat.member),
+        Some(&heartbeat.member),
+    );
     // The search through all members is not needed if only the topics of a new member can differ.
     if !(is_first_by_name && metadata_is_current(draft, group, &new.subscribed)) {
         refresh_metadata(draft, group, Bump::Done);

@@ -10,32 +10,34 @@ use std::cmp::Ordering;
 
 /// A member leaves. Partitions granted after the revision that the request names are held, because
 /// the member may not know that it has them (`safety.md` 8).
-pub fn leave(draft: &mut Draft, group: &GroupId, l: &Leave) -> Result<Response, GroupError> {
+pub fn leave(draft: &mut Draft, group: &GroupId, leave: &Leave) -> Result<Response, GroupError> {
     let g = require_group(draft, group)?;
-    let Some(m) = g.members.get(&l.member) else { return leave_after_removal(draft, group, l) };
-    if m.incarnation != l.incarnation {
+    let Some(member) = g.members.get(&leave.member) else {
+        return leave_after_removal(draft, group, leave);
+    };
+    if member.incarnation != leave.incarnation {
         return Err(GroupError::FencedIncarnation);
     }
-    if l.assignment_revision < m.joined_at {
+    if leave.assignment_revision < member.joined_at {
         return Err(GroupError::StaleLeave);
     }
-    if l.is_static {
-        return leave_static(draft, l);
+    if leave.is_static {
+        return leave_static(draft, leave);
     }
-    if l.assignment_revision > m.assignment_revision {
-        return Err(revision_ahead(m.assignment_revision));
+    if leave.assignment_revision > member.assignment_revision {
+        return Err(revision_ahead(member.assignment_revision));
     }
     // A static leave has named the newest revision, so an older one frees everything too.
-    let has_stopped = m.epoch == STATIC_LEAVE_EPOCH;
-    let (freed, held) = m.grants().partition::<Vec<_>, _>(|(.., granted_at)| {
-        has_stopped || *granted_at <= l.assignment_revision
+    let has_stopped = member.epoch == STATIC_LEAVE_EPOCH;
+    let (freed, held) = member.grants().partition::<Vec<_>, _>(|(.., granted_at)| {
+        has_stopped || *granted_at <= leave.assignment_revision
     });
     let names = |grants: Vec<(&Partition, FencingToken, AssignmentRevision)>| {
         grants.into_iter().map(|(p, ..)| p.clone()).collect::<Vec<_>>()
     };
     let removal = Removal { freed: names(freed), held: names(held), fence: true };
-    let cause = format!("{} left", l.member);
-    remove_and_rebalance(draft, group, &l.member, removal, HistoryKind::Left, cause);
+    let cause = format!("{} left", leave.member);
+    remove_and_rebalance(draft, group, &leave.member, removal, HistoryKind::Left, cause);
     Ok(Response::Left)
 }
 
@@ -43,12 +45,12 @@ pub fn leave(draft: &mut Draft, group: &GroupId, l: &Leave) -> Result<Response, 
 fn leave_after_removal(
     draft: &mut Draft,
     group: &GroupId,
-    l: &Leave,
+    leave: &Leave,
 ) -> Result<Response, GroupError> {
     let g = require_group(draft, group)?;
     let stopped: Vec<(Partition, FencingToken)> = g
-        .holds_of(&l.member, l.incarnation)
-        .filter(|(_, h)| h.granted_at <= l.assignment_revision)
+        .holds_of(&leave.member, leave.incarnation)
+        .filter(|(_, h)| h.granted_at <= leave.assignment_revision)
         .map(|(p, h)| (p.clone(), h.token))
         .collect();
     if !stopped.is_empty() {
@@ -56,30 +58,30 @@ fn leave_after_removal(
         update_target(draft);
         return Ok(Response::Left);
     }
-    if g.is_fenced(&l.member, l.incarnation) {
+    if g.is_fenced(&leave.member, leave.incarnation) {
         Ok(Response::Left)
     } else {
-        Err(unknown_member(&l.member))
+        Err(unknown_member(&leave.member))
     }
 }
 
 /// A static member leaves temporarily and keeps its place for one session. The request must name
 /// the member's newest revision: only then is certain that no process uses the partitions.
-fn leave_static(draft: &mut Draft, l: &Leave) -> Result<Response, GroupError> {
-    let Some(m) = draft.member(&l.member) else {
-        return Err(unknown_member(&l.member));
+fn leave_static(draft: &mut Draft, leave: &Leave) -> Result<Response, GroupError> {
+    let Some(member) = draft.member(&leave.member) else {
+        return Err(unknown_member(&leave.member));
     };
-    if m.instance_id.is_none() {
+    if member.instance_id.is_none() {
         return invalid("static", "requires an instance_id");
     }
-    if m.epoch == STATIC_LEAVE_EPOCH {
+    if member.epoch == STATIC_LEAVE_EPOCH {
         return Ok(Response::Left);
     }
-    match l.assignment_revision.cmp(&m.assignment_revision) {
+    match leave.assignment_revision.cmp(&member.assignment_revision) {
         Ordering::Less => return Err(GroupError::StaleLeave),
-        Ordering::Greater => return Err(revision_ahead(m.assignment_revision)),
+        Ordering::Greater => return Err(revision_ahead(member.assignment_revision)),
         Ordering::Equal => {}
     }
-    record_static_leave(draft, &l.member);
+    record_static_leave(draft, &leave.member);
     Ok(Response::Left)
 }

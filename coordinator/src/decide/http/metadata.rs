@@ -9,17 +9,17 @@ use crate::{
 
 /// The fields of a heartbeat that the member keeps. A new one is also named in
 /// [`Heartbeat::changes_metadata`], and in `has_metadata` of `view.rs`.
-pub fn stated_metadata(h: &Heartbeat) -> MetadataUpdate {
+pub fn stated_metadata(heartbeat: &Heartbeat) -> MetadataUpdate {
     MetadataUpdate {
-        subscribed: h.subscribed_topics.clone(),
-        regex: h.subscribed_regex.clone(),
-        assignor: h.assignor.clone(),
-        rack: h.rack.clone(),
-        capacity: h.capacity,
-        rebalance_timeout_ms: h.rebalance_timeout_ms,
-        client: (h.epoch == 0).then(|| h.client.clone()),
+        subscribed: heartbeat.subscribed_topics.clone(),
+        regex: heartbeat.subscribed_regex.clone(),
+        assignor: heartbeat.assignor.clone(),
+        rack: heartbeat.rack.clone(),
+        capacity: heartbeat.capacity,
+        rebalance_timeout_ms: heartbeat.rebalance_timeout_ms,
+        client: (heartbeat.epoch == 0).then(|| heartbeat.client.clone()),
         streams: None,
-        profile: (h.epoch == 0).then_some(h.profile),
+        profile: (heartbeat.epoch == 0).then_some(heartbeat.profile),
     }
 }
 
@@ -28,27 +28,29 @@ pub fn stated_metadata(h: &Heartbeat) -> MetadataUpdate {
 pub fn update_subscription(
     draft: &mut Draft,
     group: &GroupId,
-    h: &Heartbeat,
+    heartbeat: &Heartbeat,
 ) -> Result<bool, GroupError> {
     // A late copy of a join must not undo later changes.
-    let late = !h.changes_metadata()
-        || draft.member(&h.member).is_none_or(|m| h.assignment_revision < m.joined_at);
-    if late { Ok(false) } else { update_metadata(draft, group, h) }
+    let late = !heartbeat.changes_metadata()
+        || draft
+            .member(&heartbeat.member)
+            .is_none_or(|m| heartbeat.assignment_revision < m.joined_at);
+    if late { Ok(false) } else { update_metadata(draft, group, heartbeat) }
 }
 
 pub fn update_metadata(
     draft: &mut Draft,
     group: &GroupId,
-    h: &Heartbeat,
+    heartbeat: &Heartbeat,
 ) -> Result<bool, GroupError> {
-    let Some(m) = draft.member(&h.member) else { return Ok(false) };
-    let before = MemberMetadata::of(m);
-    let new = stated_metadata(h).apply_to(&before);
-    let change = update_member_metadata(draft, &h.member, &before, &new)?;
+    let Some(member) = draft.member(&heartbeat.member) else { return Ok(false) };
+    let before = MemberMetadata::of(member);
+    let new = stated_metadata(heartbeat).apply_to(&before);
+    let change = update_member_metadata(draft, &heartbeat.member, &before, &new)?;
     if change.bump {
         let note = missing_topics_note(draft.context.metadata, &new.subscribed);
-        let cause = format!("{}{note}", change.cause(&h.member));
-        start_rebalance(draft, group, HistoryKind::Subscription, cause, Some(&h.member));
+        let cause = format!("{}{note}", change.cause(&heartbeat.member));
+        start_rebalance(draft, group, HistoryKind::Subscription, cause, Some(&heartbeat.member));
     }
     Ok(change.unresolved)
 }

@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 
 /// Records the reports that name a current preparation, and carries out the moves that waited for
 /// them. A report about an earlier one says nothing: the member may have discarded that state.
-pub fn record_prepared(draft: &mut Draft, h: &Heartbeat) {
-    let (Some(g), Some(m)) = (draft.group(), draft.member(&h.member)) else { return };
+pub fn record_prepared(draft: &mut Draft, heartbeat: &Heartbeat) {
+    let (Some(g), Some(m)) = (draft.group(), draft.member(&heartbeat.member)) else { return };
     let mut prepared = Vec::new();
     let mut failed: BTreeMap<&String, Vec<Partition>> = BTreeMap::new();
-    for (p, report) in &h.prepared {
+    for (p, report) in &heartbeat.prepared {
         let Some(x) = g.preparation(m, p).filter(|x| x.id == report.id) else { continue };
         match (&report.error, x.state) {
             (None, Readiness::Preparing | Readiness::Failed) => prepared.push(p.clone()),
@@ -27,11 +27,12 @@ pub fn record_prepared(draft: &mut Draft, h: &Heartbeat) {
         return;
     }
     if !prepared.is_empty() {
-        let ended = PreparationsEnded { member: h.member.clone(), prepared, failed: Vec::new() };
+        let ended =
+            PreparationsEnded { member: heartbeat.member.clone(), prepared, failed: Vec::new() };
         draft.add_record(Record::Prepared(Box::new(ended)));
     }
     for (error, partitions) in failed {
-        record_failed(draft, &h.member, partitions, &format!("prepare failed: {error}"));
+        record_failed(draft, &heartbeat.member, partitions, &format!("prepare failed: {error}"));
     }
-    move_prepared(draft, Some(&h.member));
+    move_prepared(draft, Some(&heartbeat.member));
 }

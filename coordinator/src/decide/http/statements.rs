@@ -18,39 +18,39 @@ use crate::{
 };
 
 /// Records what a heartbeat of a current member states, if it is new.
-pub fn record_statements(draft: &mut Draft, group: &GroupId, h: &Heartbeat) {
-    if !h.obeys_taken || h.epoch == 0 || !accepts_statements(draft) {
+pub fn record_statements(draft: &mut Draft, group: &GroupId, heartbeat: &Heartbeat) {
+    if !heartbeat.obeys_taken || heartbeat.epoch == 0 || !accepts_statements(draft) {
         return;
     }
-    let Some(m) = draft.member(&h.member) else { return };
-    let leaving_ms = h.leaving_ms.filter(|_| !m.is_leaving());
-    let given_up = newly_given_up(m, h);
-    let hands_over = h.hands_over && leaving_ms.is_none() && m.stays();
+    let Some(member) = draft.member(&heartbeat.member) else { return };
+    let leaving_ms = heartbeat.leaving_ms.filter(|_| !member.is_leaving());
+    let given_up = newly_given_up(member, heartbeat);
+    let hands_over = heartbeat.hands_over && leaving_ms.is_none() && member.stays();
     let is_new =
-        m.statements().is_none() || leaving_ms.is_some() || hands_over || !given_up.is_empty();
+        member.statements().is_none() || leaving_ms.is_some() || hands_over || !given_up.is_empty();
     // A late copy from before the last join says nothing about the partitions since.
-    if !is_new || h.assignment_revision < m.joined_at {
+    if !is_new || heartbeat.assignment_revision < member.joined_at {
         return;
     }
     let epoch = |draft: &Draft| draft.group().map(|g| g.epoch);
     let before = epoch(draft);
     if let Some(ms) = leaving_ms {
-        let cause = format!("{} is leaving within {} s", h.member, ms.div_ceil(1_000));
-        draft.bump_epoch(HistoryKind::Leaving, cause, Some(&h.member));
+        let cause = format!("{} is leaving within {} s", heartbeat.member, ms.div_ceil(1_000));
+        draft.bump_epoch(HistoryKind::Leaving, cause, Some(&heartbeat.member));
     }
     if hands_over {
         let cause = format!(
             "{} is shutting down and keeps working until its successors are prepared",
-            h.member
+            heartbeat.member
         );
-        draft.bump_epoch(HistoryKind::HandingOver, cause, Some(&h.member));
+        draft.bump_epoch(HistoryKind::HandingOver, cause, Some(&heartbeat.member));
     }
-    update_statements(draft, &h.member, |s| {
+    update_statements(draft, &heartbeat.member, |s| {
         s.leaving_ms = s.leaving_ms.or(leaving_ms);
         s.hands_over |= hands_over;
     });
     if !given_up.is_empty() {
-        give_up(draft, h, &given_up);
+        give_up(draft, heartbeat, &given_up);
     }
     // Otherwise changed topics raise the epoch, which a refresh here would prevent.
     if epoch(draft) != before {
@@ -60,26 +60,29 @@ pub fn record_statements(draft: &mut Draft, group: &GroupId, h: &Heartbeat) {
 
 /// The partitions that the heartbeat gives up and whose grants its sender knew. Partitions that are
 /// already revoked count only if work on them continues.
-fn newly_given_up(m: &Member, h: &Heartbeat) -> Vec<Partition> {
-    let is_known = |x: &Grant| x.granted_at <= h.assignment_revision;
-    let is_new = |p: &&Partition| match m.pending.get(p) {
-        Some(x) => is_known(&x.grant) && runs(h, p) && m.taken(p).is_none(),
-        None => m.assigned.get(p).is_some_and(is_known),
+fn newly_given_up(member: &Member, heartbeat: &Heartbeat) -> Vec<Partition> {
+    let is_known = |x: &Grant| x.granted_at <= heartbeat.assignment_revision;
+    let is_new = |p: &&Partition| match member.pending.get(p) {
+        Some(x) => is_known(&x.grant) && runs(heartbeat, p) && member.taken(p).is_none(),
+        None => member.assigned.get(p).is_some_and(is_known),
     };
-    h.give_up.keys().filter(is_new).cloned().collect()
+    heartbeat.give_up.keys().filter(is_new).cloned().collect()
 }
 
 /// Whether the sender may still work on the partition.
-fn runs(h: &Heartbeat, p: &Partition) -> bool {
-    h.owned.as_ref().is_none_or(|owned| owned.contains(p))
+fn runs(heartbeat: &Heartbeat, partition: &Partition) -> bool {
+    heartbeat.owned.as_ref().is_none_or(|owned| owned.contains(partition))
 }
 
 /// Revokes the partitions, takes those still being worked on, and gives other members priority. If
 /// no other member can own a partition, it returns to the member under a new token.
-fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
-    let (id, Some(first), Some(g)) = (&h.member, partitions.first(), draft.group()) else { return };
+fn give_up(draft: &mut Draft, heartbeat: &Heartbeat, partitions: &[Partition]) {
+    let (id, Some(first), Some(g)) = (&heartbeat.member, partitions.first(), draft.group()) else {
+        return;
+    };
     let is_outage = draft.checkup().is_outage(g, &first.topic);
-    let (cause, keys) = (describe(g, h, partitions), g.key_names(partitions.iter()).into_values());
+    let (cause, keys) =
+        (describe(g, heartbeat, partitions), g.key_names(partitions.iter()).into_values());
     // During a pause no target follows that could find another owner.
     if draft.group().is_some_and(|g| g.pause.is_some()) {
         draft.add_history(HistoryKind::GivenUp, cause, Some(id));
@@ -97,30 +100,32 @@ fn give_up(draft: &mut Draft, h: &Heartbeat, partitions: &[Partition]) {
             update_statements(draft, id, |s| s.given_up.extend(entries));
         }
     }
-    let running: Vec<Partition> = partitions.iter().filter(|p| runs(h, p)).cloned().collect();
+    let running: Vec<Partition> =
+        partitions.iter().filter(|p| runs(heartbeat, p)).cloned().collect();
     take(draft, id, &running);
-    let Some(m) = draft.member(id) else { return };
+    let Some(member) = draft.member(id) else { return };
     let revoked: Vec<Partition> =
-        partitions.iter().filter(|p| m.assigned.contains_key(p)).cloned().collect();
+        partitions.iter().filter(|p| member.assigned.contains_key(p)).cloned().collect();
     if !revoked.is_empty() {
         revoke(draft, id.clone(), revoked);
     }
 }
 
 /// The cause for the history, as one line: the reason is often the text of an exception.
-fn describe(g: &Group, h: &Heartbeat, partitions: &[Partition]) -> String {
-    let reason = partitions.first().and_then(|p| h.give_up.get(p)).map_or("", String::as_str);
+fn describe(group: &Group, heartbeat: &Heartbeat, partitions: &[Partition]) -> String {
+    let reason =
+        partitions.first().and_then(|p| heartbeat.give_up.get(p)).map_or("", String::as_str);
     let reason = reason.replace(char::is_control, " ");
-    format!("{} gives up {}: {reason}", h.member, g.labels(partitions))
+    format!("{} gives up {}: {reason}", heartbeat.member, group.labels(partitions))
 }
 
 /// Takes partitions from a member: their lease is no longer renewed. They are free when the
 /// member confirms that it has stopped, or one enforced session from now.
 fn take(draft: &mut Draft, id: &MemberId, partitions: &[Partition]) {
     let at = AssignmentRevision(draft.next_token(0));
-    let Some(m) = draft.member(id) else { return };
+    let Some(member) = draft.member(id) else { return };
     let token = |p: &Partition| {
-        m.assigned.get(p).map(|x| x.token).or(m.pending.get(p).map(|x| x.grant.token))
+        member.assigned.get(p).map(|x| x.token).or(member.pending.get(p).map(|x| x.grant.token))
     };
     let taken: Vec<(Partition, Taken)> = partitions
         .iter()
@@ -129,7 +134,7 @@ fn take(draft: &mut Draft, id: &MemberId, partitions: &[Partition]) {
     if taken.is_empty() {
         return;
     }
-    let revoked = partitions.iter().filter(|p| m.assigned.contains_key(p)).cloned().collect();
+    let revoked = partitions.iter().filter(|p| member.assigned.contains_key(p)).cloned().collect();
     update_statements(draft, id, |s| s.taken.extend(taken));
     // The new revision notifies the member, even if it is waiting in a long poll.
     revoke(draft, id.clone(), revoked);
@@ -137,11 +142,11 @@ fn take(draft: &mut Draft, id: &MemberId, partitions: &[Partition]) {
 
 /// The member did not confirm this revocation in time. It loses only what is not confirmed.
 pub fn take_unconfirmed(draft: &mut Draft, id: &MemberId, revoked_at: AssignmentRevision) {
-    let Some(m) = draft.member(id) else { return };
-    let unconfirmed: Vec<Partition> = m
+    let Some(member) = draft.member(id) else { return };
+    let unconfirmed: Vec<Partition> = member
         .pending
         .iter()
-        .filter(|(p, x)| x.revoked_at == revoked_at && m.taken(p).is_none())
+        .filter(|(p, x)| x.revoked_at == revoked_at && member.taken(p).is_none())
         .map(|(p, _)| p.clone())
         .collect();
     if unconfirmed.is_empty() {
@@ -150,7 +155,7 @@ pub fn take_unconfirmed(draft: &mut Draft, id: &MemberId, revoked_at: Assignment
     let cause = format!(
         "{id} did not confirm the revocation of {} partitions within {} ms: they are taken from it",
         unconfirmed.len(),
-        m.revocation_ms()
+        member.revocation_ms()
     );
     take(draft, id, &unconfirmed);
     draft.add_history(HistoryKind::Taken, cause, Some(id));
@@ -159,15 +164,15 @@ pub fn take_unconfirmed(draft: &mut Draft, id: &MemberId, revoked_at: Assignment
 /// One enforced session has passed since these partitions were taken: the member's last deadline for
 /// them has passed, so they are free.
 pub fn release_taken(draft: &mut Draft, id: &MemberId, at: AssignmentRevision) {
-    let Some(m) = draft.member(id) else { return };
-    let ended = |p: &&Partition| m.taken(p).is_some_and(|t| t.at == at);
+    let Some(member) = draft.member(id) else { return };
+    let ended = |p: &&Partition| member.taken(p).is_some_and(|t| t.at == at);
     let max = draft.context.step_max;
-    let released: Vec<Partition> = m.pending.keys().filter(ended).take(max).cloned().collect();
+    let released: Vec<Partition> = member.pending.keys().filter(ended).take(max).cloned().collect();
     if released.is_empty() {
         return;
     }
     let count = released.len();
-    let step = Reconciled { released, ..unchanged_step(id, m) };
+    let step = Reconciled { released, ..unchanged_step(id, member) };
     draft.unfinished = count >= max;
     draft.add_record(Record::Reconciled(Box::new(step)));
     let cause = format!("{count} partitions are free: one session ago they were taken from {id}");

@@ -7,8 +7,8 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The partitions at each endpoint.
-pub fn endpoints(g: &Group) -> Vec<EndpointView> {
-    let Some(s) = g.as_streams() else { return Vec::new() };
+pub fn endpoints(group: &Group) -> Vec<EndpointView> {
+    let Some(s) = group.as_streams() else { return Vec::new() };
     let view = |m: &Member| {
         let streams = m.as_streams()?;
         Some(EndpointView {
@@ -17,20 +17,20 @@ pub fn endpoints(g: &Group) -> Vec<EndpointView> {
             standby: partitions(s, streams.standby.iter()),
         })
     };
-    g.members.values().filter_map(|m| view(m)).collect()
+    group.members.values().filter_map(|m| view(m)).collect()
 }
 
 /// The partitions that these tasks read.
 fn partitions<'a>(
-    s: &StreamsGroup,
+    streams: &StreamsGroup,
     tasks: impl Iterator<Item = &'a Partition>,
 ) -> BTreeMap<TopicName, BTreeSet<i32>> {
     let mut partitions: BTreeMap<TopicName, BTreeSet<i32>> = BTreeMap::new();
     for t in tasks {
-        let subtopology = s.topology.subtopologies.get(subtopology_of(t));
+        let subtopology = streams.topology.subtopologies.get(subtopology_of(t));
         for topic in subtopology.into_iter().flat_map(Subtopology::inputs) {
             // Topics of one subtopology can have different numbers of partitions.
-            if s.topics.get(topic).is_some_and(|x| t.partition < x.partitions) {
+            if streams.topics.get(topic).is_some_and(|x| t.partition < x.partitions) {
                 partitions.entry(topic.clone()).or_default().insert(t.partition);
             }
         }

@@ -26,27 +26,27 @@ use crate::{
 pub fn heartbeat(
     draft: &mut Draft,
     group: &GroupId,
-    h: &StreamsHeartbeat,
+    heartbeat: &StreamsHeartbeat,
 ) -> Result<Response, GroupError> {
-    validate(h)?;
-    let id = &h.member;
+    validate(heartbeat)?;
+    let id = &heartbeat.member;
     let sender = Sender {
         member: id,
-        epoch: h.epoch,
-        instance_id: h.instance_id.as_ref(),
+        epoch: heartbeat.epoch,
+        instance_id: heartbeat.instance_id.as_ref(),
         session_ms: draft.context.metadata.config_of(group).streams.session_timeout_ms,
-        reports_only_assigned: &|m| reports_only_assigned(h, m),
+        reports_only_assigned: &|m| reports_only_assigned(heartbeat, m),
         may_lag: false,
     };
-    if h.epoch < 0 {
-        return leave(draft, group, &sender, h);
+    if heartbeat.epoch < 0 {
+        return leave(draft, group, &sender, heartbeat);
     }
     let first_revision = AssignmentRevision(draft.next_token(0));
     let is_new = !draft.group().is_some_and(Group::is_streams);
     let was_empty = draft.group().is_none_or(|g| g.members.is_empty());
-    open_streams_group(draft, group, id, h.epoch)?;
+    open_streams_group(draft, group, id, heartbeat.epoch)?;
     let Admitted { before, had, .. } = kafka_member::admit(draft, group, &sender)?;
-    let new = stated_metadata(h, &before).apply_to(&before);
+    let new = stated_metadata(heartbeat, &before).apply_to(&before);
     let mut cause = (changes_target(&before, &new, had.as_deref())).then(|| match had {
         None => format!("{id} joined"),
         Some(_) => format!("{id} changed its process, its tags or its timeout"),
@@ -55,11 +55,11 @@ pub fn heartbeat(
         let metadata = Box::new(new);
         draft.add_record(Record::MemberUpdated { member: id.clone(), metadata });
     }
-    let topology = adopt_topology(draft, h, was_empty)?;
+    let topology = adopt_topology(draft, heartbeat, was_empty)?;
     cause = cause.or(refresh(draft, group, topology)?);
-    check_tasks(require_group(draft, group)?, id, h)?;
+    check_tasks(require_group(draft, group)?, id, heartbeat)?;
     if let Some(cause) = cause {
-        let kind = if h.epoch == 0 { HistoryKind::Joined } else { HistoryKind::Changed };
+        let kind = if heartbeat.epoch == 0 { HistoryKind::Joined } else { HistoryKind::Changed };
         draft.bump_epoch(kind, cause, Some(id));
     }
     follow_session_setting(draft, id, sender.session_ms);
@@ -68,7 +68,7 @@ pub fn heartbeat(
         // An earlier member with this id may have reported some.
         memory.now.offsets.remove(id);
     }
-    memory.update(draft, id, h);
+    memory.update(draft, id, heartbeat);
     memory.save(draft);
     match waits_for_members(draft, was_empty) {
         true => {}
@@ -76,11 +76,11 @@ pub fn heartbeat(
         false if was_empty => record_task_target(draft),
         false => update_target(draft),
     }
-    reconciliation::reconcile(draft, id, h);
+    reconciliation::reconcile(draft, id, heartbeat);
     reports::await_report(draft, id, first_revision);
     let g = require_group(draft, group)?;
     let m = g.members.get(id).ok_or_else(|| unknown_member(id))?;
-    let view = view::respond(g, m, h, had.as_deref(), &mut memory);
+    let view = view::respond(g, m, heartbeat, had.as_deref(), &mut memory);
     let response = ConsumerView {
         member: id.clone(),
         epoch: m.epoch,
@@ -93,9 +93,9 @@ pub fn heartbeat(
 }
 
 /// A client that lacks a source topic exits after two intervals.
-fn interval_ms(g: &Group, m: &Member, view: &StreamsView) -> u64 {
+fn interval_ms(group: &Group, member: &Member, view: &StreamsView) -> u64 {
     let lacks_source = view.statuses.iter().any(|s| s.code == StreamsStatus::MISSING_SOURCE_TOPICS);
-    if lacks_source { g.heartbeat_interval_ms() } else { next_interval_ms(g, m) }
+    if lacks_source { group.heartbeat_interval_ms() } else { next_interval_ms(group, member) }
 }
 
 /// An instance that shuts the application down usually leaves with the same heartbeat.
@@ -103,43 +103,47 @@ fn leave(
     draft: &mut Draft,
     group: &GroupId,
     sender: &Sender,
-    h: &StreamsHeartbeat,
+    heartbeat: &StreamsHeartbeat,
 ) -> Result<Response, GroupError> {
     if !draft.group().is_some_and(Group::is_streams) {
-        return Err(unknown_member(&h.member));
+        return Err(unknown_member(&heartbeat.member));
     }
     let response = kafka_member::leave(draft, group, sender)?;
     let mut memory = Memory::load(draft, false, false);
-    memory.update(draft, &h.member, h);
+    memory.update(draft, &heartbeat.member, heartbeat);
     memory.save(draft);
     Ok(response)
 }
 
 /// Checks that do not depend on the group.
-fn validate(h: &StreamsHeartbeat) -> Result<(), GroupError> {
-    let lists = [&h.active, &h.standby, &h.warmup];
+fn validate(heartbeat: &StreamsHeartbeat) -> Result<(), GroupError> {
+    let lists = [&heartbeat.active, &heartbeat.standby, &heartbeat.warmup];
     let has_lists = lists.iter().filter(|l| l.is_some()).count();
-    match h.epoch {
-        _ if h.member.as_str().is_empty() => invalid("member_id", "required"),
-        ..0 => kafka_member::check_leave_epoch(h.epoch, h.instance_id.as_ref()),
-        0 if h.rebalance_timeout_ms < 0 => {
+    match heartbeat.epoch {
+        _ if heartbeat.member.as_str().is_empty() => invalid("member_id", "required"),
+        ..0 => kafka_member::check_leave_epoch(heartbeat.epoch, heartbeat.instance_id.as_ref()),
+        0 if heartbeat.rebalance_timeout_ms < 0 => {
             invalid("rebalance_timeout_ms", "required when a member joins")
         }
-        0 if h.topology.is_none() => invalid("topology_metadata", "required when a member joins"),
-        0 if h.process.is_none() => invalid("process_id", "required when a member joins"),
+        0 if heartbeat.topology.is_none() => {
+            invalid("topology_metadata", "required when a member joins")
+        }
+        0 if heartbeat.process.is_none() => invalid("process_id", "required when a member joins"),
         0 if lists.iter().any(|l| l.as_ref().is_none_or(|l| !l.is_empty())) => {
             invalid("tasks", "a joining member must send three empty lists")
         }
-        e if e > 0 && h.topology.is_some() => {
+        e if e > 0 && heartbeat.topology.is_some() => {
             invalid("topology_metadata", "only a joining member may send it")
         }
         _ if has_lists != 0 && has_lists != lists.len() => {
             invalid("tasks", "send the lists of active, standby and warm-up tasks together")
         }
-        _ if has_duplicate(h.offsets.as_ref()) || has_duplicate(h.end_offsets.as_ref()) => {
+        _ if has_duplicate(heartbeat.offsets.as_ref())
+            || has_duplicate(heartbeat.end_offsets.as_ref()) =>
+        {
             invalid("task_offsets", "a task is listed twice")
         }
-        _ => h.topology.as_ref().map_or(Ok(()), topology::check),
+        _ => heartbeat.topology.as_ref().map_or(Ok(()), topology::check),
     }
 }
 
@@ -150,27 +154,29 @@ fn has_duplicate(offsets: Option<&Vec<(Partition, i64)>>) -> bool {
 
 /// Whether the tasks that a request reports are all assigned to the member. An earlier epoch counts
 /// as a retry only in that case.
-fn reports_only_assigned(h: &StreamsHeartbeat, m: &Member) -> bool {
-    let (Some(active), Some(standby), Some(warmup)) = (&h.active, &h.standby, &h.warmup) else {
+fn reports_only_assigned(heartbeat: &StreamsHeartbeat, member: &Member) -> bool {
+    let (Some(active), Some(standby), Some(warmup)) =
+        (&heartbeat.active, &heartbeat.standby, &heartbeat.warmup)
+    else {
         return false;
     };
-    active.iter().all(|t| m.assigned.contains_key(t))
-        && m.as_streams().is_some_and(|has| standby.is_subset(&has.standby))
+    active.iter().all(|t| member.assigned.contains_key(t))
+        && member.as_streams().is_some_and(|has| standby.is_subset(&has.standby))
         && warmup.is_empty()
 }
 
-fn stated_metadata(h: &StreamsHeartbeat, before: &MemberMetadata) -> MetadataUpdate {
+fn stated_metadata(heartbeat: &StreamsHeartbeat, before: &MemberMetadata) -> MetadataUpdate {
     let old = before.streams.as_deref().cloned().unwrap_or_default();
     let streams = StreamsMetadata {
-        process: h.process.clone().unwrap_or(old.process),
-        endpoint: h.endpoint.clone().or(old.endpoint),
-        tags: h.tags.clone().unwrap_or(old.tags),
-        topology_epoch: h.topology.as_ref().map_or(old.topology_epoch, |t| t.epoch),
+        process: heartbeat.process.clone().unwrap_or(old.process),
+        endpoint: heartbeat.endpoint.clone().or(old.endpoint),
+        tags: heartbeat.tags.clone().unwrap_or(old.tags),
+        topology_epoch: heartbeat.topology.as_ref().map_or(old.topology_epoch, |t| t.epoch),
     };
     MetadataUpdate {
-        rack: h.rack.clone(),
-        rebalance_timeout_ms: u64::try_from(h.rebalance_timeout_ms).ok(),
-        client: Some(h.client.clone()),
+        rack: heartbeat.rack.clone(),
+        rebalance_timeout_ms: u64::try_from(heartbeat.rebalance_timeout_ms).ok(),
+        client: Some(heartbeat.client.clone()),
         streams: Some(Box::new(streams)),
         ..MetadataUpdate::default()
     }
@@ -194,11 +200,11 @@ fn changes_target(before: &MemberMetadata, new: &MemberMetadata, had: Option<&Me
 /// The topology that the group has after this heartbeat.
 fn adopt_topology(
     draft: &Draft,
-    s: &StreamsHeartbeat,
+    heartbeat: &StreamsHeartbeat,
     was_empty: bool,
 ) -> Result<Shared<Topology>, GroupError> {
     let current = draft.group().and_then(|g| g.as_streams()).map(|s| &s.topology);
-    match (&s.topology, current) {
+    match (&heartbeat.topology, current) {
         (Some(new), None) => Ok(new.clone().into()),
         (Some(new), Some(old)) if was_empty && *new != **old => Ok(new.clone().into()),
         // A member with an earlier topology waits. Its response says so.
@@ -261,14 +267,18 @@ fn refresh(
 
 /// Refuses a report about tasks that the topology does not have. A member may still run those that it
 /// had before a topic became smaller.
-fn check_tasks(g: &Group, id: &MemberId, s: &StreamsHeartbeat) -> Result<(), GroupError> {
-    if g.as_streams().is_none_or(|s| !s.is_ready) {
+fn check_tasks(
+    group: &Group,
+    id: &MemberId,
+    heartbeat: &StreamsHeartbeat,
+) -> Result<(), GroupError> {
+    if group.as_streams().is_none_or(|s| !s.is_ready) {
         return Ok(());
     }
-    let member = g.members.get(id);
+    let member = group.members.get(id);
     let had = |t: &Partition| member.is_some_and(|m| m.has_task(t));
-    let reported = [&s.active, &s.standby, &s.warmup];
-    match reported.into_iter().flatten().flatten().find(|t| !has_task(g, t) && !had(t)) {
+    let reported = [&heartbeat.active, &heartbeat.standby, &heartbeat.warmup];
+    match reported.into_iter().flatten().flatten().find(|t| !has_task(group, t) && !had(t)) {
         None => Ok(()),
         Some(t) => Err(GroupError::Invalid {
             field: "tasks".into(),

@@ -25,23 +25,23 @@ impl Memory {
         Memory { now, saved, is_new }
     }
     /// Adds what a heartbeat reports.
-    pub fn update(&mut self, draft: &Draft, id: &MemberId, s: &StreamsHeartbeat) {
+    pub fn update(&mut self, draft: &Draft, id: &MemberId, heartbeat: &StreamsHeartbeat) {
         let now = &mut self.now;
-        if s.shutdown {
+        if heartbeat.shutdown {
             now.shutdown = Some(id.clone());
         }
-        if s.offsets.is_some() || s.end_offsets.is_some() {
+        if heartbeat.offsets.is_some() || heartbeat.end_offsets.is_some() {
             let known = now.offsets.entry(id.clone()).or_default();
             let collect = |all: &Vec<(Partition, i64)>| all.iter().cloned().collect();
-            if let Some(offsets) = &s.offsets {
+            if let Some(offsets) = &heartbeat.offsets {
                 known.offsets = collect(offsets);
             }
-            if let Some(offsets) = &s.end_offsets {
+            if let Some(offsets) = &heartbeat.end_offsets {
                 known.end_offsets = collect(offsets);
             }
         }
-        if let Some(g) = draft.group() {
-            now.offsets.retain(|m, _| g.members.contains_key(m));
+        if let Some(group) = draft.group() {
+            now.offsets.retain(|m, _| group.members.contains_key(m));
         }
     }
     pub fn save(&mut self, draft: &mut Draft) {

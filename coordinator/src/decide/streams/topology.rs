@@ -151,14 +151,17 @@ fn repartition_counts(topology: &Topology, existing: &Counts) -> Counts {
 /// have.
 fn copartition(
     topology: &Topology,
-    s: &Subtopology,
+    subtopology: &Subtopology,
     group: &BTreeSet<TopicName>,
     existing: &Counts,
     counts: &mut Counts,
 ) -> Result<(), TopicProblem> {
     let repartition = |t: &TopicName| {
         let mut all = topology.subtopologies.values();
-        s.repartition_sources.get(t).or_else(|| all.find_map(|s| s.repartition_sources.get(t)))
+        subtopology
+            .repartition_sources
+            .get(t)
+            .or_else(|| all.find_map(|s| s.repartition_sources.get(t)))
     };
     let external: Counts = group
         .iter()

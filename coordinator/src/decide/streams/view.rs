@@ -15,58 +15,63 @@ use std::collections::BTreeSet;
 
 /// The response to an accepted heartbeat. `had` is the member before it.
 pub fn respond(
-    g: &Group,
-    m: &Member,
-    h: &StreamsHeartbeat,
+    group: &Group,
+    member: &Member,
+    heartbeat: &StreamsHeartbeat,
     had: Option<&Member>,
     memory: &mut Memory,
 ) -> StreamsView {
-    let config = &g.config.streams;
-    let tasks = tasks_of(m);
-    let is_changed = h.epoch == 0 || had.is_none_or(|had| tasks_of(had) != tasks);
+    let config = &group.config.streams;
+    let tasks = tasks_of(member);
+    let is_changed = heartbeat.epoch == 0 || had.is_none_or(|had| tasks_of(had) != tasks);
     // The response with a grant or a revocation may be lost.
     let agrees = |known: &Option<BTreeSet<Partition>>, tasks: &BTreeSet<Partition>| {
         known.as_ref().is_none_or(|known| known == tasks)
     };
-    let is_behind = h.epoch < m.epoch && had.is_some_and(|had| had.epoch != h.epoch)
-        || !agrees(&h.active, &tasks.active)
-        || !agrees(&h.standby, &tasks.standby);
+    let is_behind = heartbeat.epoch < member.epoch
+        && had.is_some_and(|had| had.epoch != heartbeat.epoch)
+        || !agrees(&heartbeat.active, &tasks.active)
+        || !agrees(&heartbeat.standby, &tasks.standby);
     let endpoint = |m: &Member| m.as_streams().and_then(|s| s.metadata.endpoint.clone());
-    let differs = |had: &Member| tasks_of(had) != tasks || endpoint(had) != endpoint(m);
-    if endpoint(m).is_some() && had.is_none_or(differs) && !memory.is_new {
+    let differs = |had: &Member| tasks_of(had) != tasks || endpoint(had) != endpoint(member);
+    if endpoint(member).is_some() && had.is_none_or(differs) && !memory.is_new {
         memory.now.endpoint_epoch += 1;
     }
     let endpoint_epoch = memory.now.endpoint_epoch;
-    let (statuses, missing) = statuses(g, m, &memory.now);
+    let (statuses, missing) = statuses(group, member, &memory.now);
     StreamsView {
-        tasks: (is_changed || is_behind || is_report_due(g, m)).then_some(tasks),
+        tasks: (is_changed || is_behind || is_report_due(group, member)).then_some(tasks),
         statuses,
         missing,
         offset_interval_ms: config.offset_interval_ms,
         recovery_lag: config.recovery_lag,
         endpoint_epoch,
-        endpoints: (endpoint_epoch != h.endpoint_epoch).then(|| endpoints(g)),
+        endpoints: (endpoint_epoch != heartbeat.endpoint_epoch).then(|| endpoints(group)),
         description: None,
     }
 }
 
-fn tasks_of(m: &Member) -> Tasks {
+fn tasks_of(member: &Member) -> Tasks {
     Tasks {
-        active: m.assigned.keys().cloned().collect(),
-        standby: m.as_streams().map(|s| s.standby.clone()).unwrap_or_default(),
+        active: member.assigned.keys().cloned().collect(),
+        standby: member.as_streams().map(|s| s.standby.clone()).unwrap_or_default(),
     }
 }
 
 type MissingTopics = std::collections::BTreeMap<TopicName, InternalTopic>;
 
-fn statuses(g: &Group, m: &Member, memory: &StreamsMemory) -> (Vec<StreamsStatus>, MissingTopics) {
+fn statuses(
+    group: &Group,
+    member: &Member,
+    memory: &StreamsMemory,
+) -> (Vec<StreamsStatus>, MissingTopics) {
     let mut missing = MissingTopics::new();
     let mut all = Vec::new();
     let mut add = |code: i8, detail: String, topics: BTreeSet<TopicName>| {
         all.push(StreamsStatus { code, detail, topics });
     };
-    let Some(s) = g.as_streams() else { return (all, missing) };
-    let topology_epoch = m.as_streams().map_or(0, |s| s.metadata.topology_epoch);
+    let Some(s) = group.as_streams() else { return (all, missing) };
+    let topology_epoch = member.as_streams().map_or(0, |s| s.metadata.topology_epoch);
     if topology_epoch < s.topology.epoch {
         let detail = format!(
             "the member has topology epoch {topology_epoch}, the group {}: start the newest version \
@@ -75,7 +80,7 @@ fn statuses(g: &Group, m: &Member, memory: &StreamsMemory) -> (Vec<StreamsStatus
         );
         add(StreamsStatus::STALE_TOPOLOGY, detail, BTreeSet::new());
     }
-    if g.epoch > g.target_epoch {
+    if group.epoch > group.target_epoch {
         let detail = "the next assignment waits for more members".into();
         add(StreamsStatus::ASSIGNMENT_DELAYED, detail, BTreeSet::new());
     }
@@ -97,8 +102,12 @@ fn shutdown_status(memory: &StreamsMemory) -> Option<StreamsStatus> {
 }
 
 /// What is wrong with the topics of a topology without tasks, and the internal topics to create.
-fn topic_status(s: &StreamsGroup) -> Option<(StreamsStatus, MissingTopics)> {
-    let problem = if s.is_ready { None } else { topology::tasks(&s.topology, &s.topics).err() };
+fn topic_status(streams: &StreamsGroup) -> Option<(StreamsStatus, MissingTopics)> {
+    let problem = if streams.is_ready {
+        None
+    } else {
+        topology::tasks(&streams.topology, &streams.topics).err()
+    };
     let mut internal = MissingTopics::new();
     let (code, detail, topics) = match problem? {
         TopicProblem::MissingSources(topics) => {
@@ -123,8 +132,8 @@ fn topic_status(s: &StreamsGroup) -> Option<(StreamsStatus, MissingTopics)> {
 }
 
 /// Why the group of a Kafka Streams application has no tasks.
-pub fn problem(g: &Group) -> Option<String> {
-    let (status, _) = topic_status(g.as_streams()?)?;
+pub fn problem(group: &Group) -> Option<String> {
+    let (status, _) = topic_status(group.as_streams()?)?;
     Some(format!("the application waits for its topics: {}", status.detail))
 }
 
@@ -169,14 +178,14 @@ pub fn describe(draft: &Draft, group: &GroupId) -> Result<Response, GroupError> 
 }
 
 /// The topology with the numbers of partitions that its internal topics have.
-fn with_partitions(g: &Group, s: &StreamsGroup) -> Topology {
-    let mut topology = Topology::clone(&s.topology);
-    if !s.is_ready || g.members.is_empty() {
+fn with_partitions(group: &Group, streams: &StreamsGroup) -> Topology {
+    let mut topology = Topology::clone(&streams.topology);
+    if !streams.is_ready || group.members.is_empty() {
         return topology;
     }
     for x in topology.subtopologies.values_mut() {
         for (name, topic) in x.repartition_sources.iter_mut().chain(&mut x.changelogs) {
-            topic.partitions = s.topics.get(name).map_or(topic.partitions, |t| t.partitions);
+            topic.partitions = streams.topics.get(name).map_or(topic.partitions, |t| t.partitions);
         }
     }
     topology
