@@ -42,46 +42,40 @@ fn apply_to_group(
     last_token: &mut u64,
 ) -> Result<(), Violation> {
     match record {
-        Record::Created | Record::Deleted => return Ok(()), // applied by the caller
-        Record::Joined(j) => return joined(group, j, last_token),
-        Record::MemberUpdated { member, metadata } => {
-            return member_updated(group, member, metadata);
-        }
-        Record::StaticMemberLeft { member } => return static_member_left(group, member),
-        Record::Replaced(record) => return replaced(group, record, last_token),
-        Record::Instance { member, instance } => return instance_changed(group, member, instance),
+        Record::Created | Record::Deleted => {} // applied by the caller
+        Record::Joined(j) => joined(group, j, last_token)?,
+        Record::MemberUpdated { member, metadata } => member_updated(group, member, metadata)?,
+        Record::StaticMemberLeft { member } => static_member_left(group, member)?,
+        Record::Replaced(record) => replaced(group, record, last_token)?,
+        Record::Instance { member, instance } => instance_changed(group, member, instance)?,
         Record::Regranted { member, revision, tokens } => {
-            return regranted(group, member, *revision, tokens, last_token);
+            regranted(group, member, *revision, tokens, last_token)?
         }
-        Record::Regex { regex, resolved } => {
-            return regex_resolved(group, regex, resolved.as_ref());
-        }
+        Record::Regex { regex, resolved } => regex_resolved(group, regex, resolved.as_ref())?,
         Record::Session { member, advertised_ms, enforced_ms } => {
-            return session_changed(group, member, *advertised_ms, *enforced_ms);
+            session_changed(group, member, *advertised_ms, *enforced_ms)?
         }
-        Record::Reconciled(record) => return reconciled(group, record, last_token),
+        Record::Reconciled(record) => reconciled(group, record, last_token)?,
         Record::Removed { member, freed, held, fence, keeps_topic_ids } => {
-            return removed(group, member, freed, held, *fence, *keeps_topic_ids);
+            removed(group, member, freed, held, *fence, *keeps_topic_ids)?
         }
-        Record::HoldReleased { partition, token } => {
-            return hold_released(group, partition, *token);
-        }
-        Record::Epoch { epoch, time_ms } => return epoch_raised(group, *epoch, *time_ms),
+        Record::HoldReleased { partition, token } => hold_released(group, partition, *token)?,
+        Record::Epoch { epoch, time_ms } => epoch_raised(group, *epoch, *time_ms)?,
         Record::EpochInherited { epoch } => epoch_inherited(group, *epoch),
-        Record::RebalanceCompleted => return rebalance_completed(group),
+        Record::RebalanceCompleted => rebalance_completed(group)?,
         Record::Target { epoch, assignment, inputs } => {
-            return target_computed(group, *epoch, assignment, inputs);
+            target_computed(group, *epoch, assignment, inputs)?
         }
-        Record::TargetChanged(change) => return target_changed(group, change),
-        Record::Upcoming(change) => return upcoming_changed(group, change, last_token),
-        Record::Prepared(ended) => return preparations_ended(group, ended),
+        Record::TargetChanged(change) => target_changed(group, change)?,
+        Record::Upcoming(change) => upcoming_changed(group, change, last_token)?,
+        Record::Prepared(ended) => preparations_ended(group, ended)?,
         Record::Unseen { member, since } => unseen(member_mut(group, member)?, *since)?,
         Record::Seen { member, partitions } => {
             set_unseen(member_mut(group, member)?, partitions, false)?
         }
-        Record::Keys(change) => return keys_changed(group, change),
-        Record::OffsetsExpired { partitions } => return offsets_expired(group, partitions),
-        Record::Classic(record) => return apply_classic_record(group, record, last_token),
+        Record::Keys(change) => keys_changed(group, change)?,
+        Record::OffsetsExpired { partitions } => offsets_expired(group, partitions)?,
+        Record::Classic(record) => apply_classic_record(group, record, last_token)?,
         Record::Repaired => drop(group.quarantined.take().ok_or_else(|| missing("a quarantine"))?),
         Record::Suspended { numbers, suspension } => {
             suspended(group, numbers, suspension.as_ref())?
@@ -91,13 +85,9 @@ fn apply_to_group(
         Record::Claimants { fingerprints } => claimants_added(group, fingerprints),
         Record::TombstonesExpired(expired) => tombstones_expired(group, expired),
         Record::DeclaredDead { member, incarnation } => declared_dead(group, member, *incarnation),
-        Record::Resumed => return resumed(group),
-        Record::Draining { members, draining } => {
-            for m in members {
-                member_mut(group, m)?.draining = *draining;
-            }
-        }
-        Record::PlaceTaken { from, to } => return place_taken(group, from, to),
+        Record::Resumed => resumed(group)?,
+        Record::Draining { members, draining } => set_draining(group, members, *draining)?,
+        Record::PlaceTaken { from, to } => place_taken(group, from, to)?,
         Record::Topics { revision, topics, streams } => {
             (group.metadata_revision, group.topics) = (*revision, topics.clone());
             group.streams = streams.clone();
@@ -106,16 +96,29 @@ fn apply_to_group(
             group.config = config.clone();
             group.metadata_revision = group.metadata_revision.max(*revision);
         }
-        Record::Offset(o) => {
-            group.offsets.insert(o.partition.clone(), o.committed.clone());
-            group.metadata_revision = group.metadata_revision.max(o.metadata_revision);
-        }
+        Record::Offset(offset) => offset_committed(group, offset),
         Record::OffsetsRemoved { topic } => group.offsets.retain(|p, _| p.topic != *topic),
         Record::History(h) => history_added(group, h),
         Record::Quarantined { reason } => group.quarantined = Some(reason.clone()),
         Record::Paused(pause) => group.pause = Some(*pause),
     }
     Ok(())
+}
+
+fn set_draining<'a>(
+    group: &mut Group,
+    members: impl IntoIterator<Item = &'a MemberId>,
+    draining: bool,
+) -> Result<(), Violation> {
+    for member in members {
+        member_mut(group, member)?.draining = draining;
+    }
+    Ok(())
+}
+
+fn offset_committed(group: &mut Group, offset: &OffsetCommitted) {
+    group.offsets.insert(offset.partition.clone(), offset.committed.clone());
+    group.metadata_revision = group.metadata_revision.max(offset.metadata_revision);
 }
 
 fn epoch_inherited(group: &mut Group, epoch: Epoch) {

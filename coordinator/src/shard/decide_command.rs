@@ -4,6 +4,7 @@ use super::{
     classic,
     effects::apply_effects,
     entry_builder::{EntryBuilder, SavedValues, check_invariants, refuse_broken},
+    leader_group::all_reached_target,
     leader_state::{LeaderState, LeaderView},
     long_polls::respond_or_wait,
     queued::{CommandSource, QueuedCommand},
@@ -477,24 +478,6 @@ fn ends_batch(record: &Record) -> bool {
         **c,
         ClassicRecord::Closed | ClassicRecord::Upgraded { .. } | ClassicRecord::Downgraded(_)
     )
-}
-
-/// Whether every member has reached the target.
-///
-/// `behind` is one member that had not. It is checked first, so that a large group
-/// is not searched after every change.
-fn all_reached_target(behind: &mut Option<MemberId>, group: &Group) -> bool {
-    if group.rebalancing_since.is_none() || group.epoch != group.target_epoch {
-        return false;
-    }
-    let is_behind = |m: &Member| !m.has_reached(group.target_epoch);
-    // The search starts at the last known member, because most members before it have reached the
-    // target.
-    let from = behind.take().unwrap_or_default();
-    let before = group.members.iter().take_while(|(m, _)| **m < from);
-    let mut members = group.members.iter_from(&from).chain(before);
-    *behind = members.find(|(_, m)| is_behind(m)).map(|(id, _)| id.clone());
-    behind.is_none()
 }
 
 /// Whether the record depends on topics or settings.

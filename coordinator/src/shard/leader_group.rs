@@ -7,7 +7,12 @@ use crate::{
     decide::{classic::VolatileState, offload::JobKind},
     health::Health,
     load::LoadMemory,
-    types::{ids::*, streams::StreamsMemory, tombstones::Tombstones},
+    types::{
+        ids::*,
+        state::{Group, Member},
+        streams::StreamsMemory,
+        tombstones::Tombstones,
+    },
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -161,4 +166,22 @@ impl Contacts {
         self.newest.clear();
         self.suspects.clear();
     }
+}
+
+/// Whether every member has reached the target.
+///
+/// `behind` is one member that had not. It is checked first, so that a large group
+/// is not searched after every change.
+pub(super) fn all_reached_target(behind: &mut Option<MemberId>, group: &Group) -> bool {
+    if group.rebalancing_since.is_none() || group.epoch != group.target_epoch {
+        return false;
+    }
+    let is_behind = |m: &Member| !m.has_reached(group.target_epoch);
+    // The search starts at the last known member, because most members before it have reached the
+    // target.
+    let from = behind.take().unwrap_or_default();
+    let before = group.members.iter().take_while(|(m, _)| **m < from);
+    let mut members = group.members.iter_from(&from).chain(before);
+    *behind = members.find(|(_, m)| is_behind(m)).map(|(id, _)| id.clone());
+    behind.is_none()
 }

@@ -231,6 +231,16 @@ fn rejoin_static_member(
     Ok(JoinOutcome { released: Vec::new(), unresolved })
 }
 
+/// Whether the target still fits a member that joins again with this metadata.
+fn keeps_place(member: &Member, join: &Heartbeat, new: &MemberMetadata) -> bool {
+    // Assignors visit static members in the order of their instance ids.
+    let same_place =
+        join.instance_id.is_none() || member.instance_id.as_ref() == join.instance_id.as_ref();
+    // The target has nothing for a process that leaves, and a join ends all preparations.
+    let had_place = same_place && member.stays() && !member.profile.prepares;
+    had_place && *member.subscribed == new.subscribed && member.regex == new.regex
+}
+
 /// Records an accepted join. The member receives all partitions under new tokens (`safety.md` 7).
 fn record_join(
     draft: &mut Draft,
@@ -251,16 +261,8 @@ fn record_join(
     }
     let new = stated_metadata(heartbeat).apply_to(&old);
     let is_first_by_name = before.is_none() && new.regex.is_none();
-    // Assignors visit static members in the order of their instance ids.
-    let same_place = |m: &Member| {
-        heartbeat.instance_id.is_none() || m.instance_id.as_ref() == heartbeat.instance_id.as_ref()
-    };
-    let unchanged = replaces.is_none()
-        && before.is_some_and(|m| {
-            // The target has nothing for a process that leaves, and a join ends all preparations.
-            let had_place = same_place(m) && m.stays() && !m.profile.prepares;
-            *m.subscribed == new.subscribed && m.regex == new.regex && had_place
-        });
+    let unchanged =
+        replaces.is_none() && before.is_some_and(|member| keeps_place(member, heartbeat, &new));
     let joined = Joined {
         member: heartbeat.member.clone(),
         protocol: Protocol::Http,
