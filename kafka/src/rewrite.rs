@@ -296,6 +296,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Passing<'_, R, W> {
     async fn hide_listed_endpoints(&mut self) -> Result<(), ConnectionError> {
         /// The length of the unknown field is written with as many bytes as possible.
         const LENGTH_BYTES: usize = 5;
+        const EMPTY_ARRAY: u8 = 1;
+        const ONE_TAGGED_FIELD: u8 = 1;
         self.check(1)?;
         let count = self.from.peek(1).await?[0];
         let hidden = self.left.saturating_sub(3 + LENGTH_BYTES);
@@ -308,7 +310,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Passing<'_, R, W> {
         self.from.peek(self.left).await?;
         self.from.consume(self.left);
         self.left = 0;
-        self.out.extend([1, 1, UNUSED_TAG]);
+        self.out.extend([EMPTY_ARRAY, ONE_TAGGED_FIELD, UNUSED_TAG]);
         let length = |i: usize| (hidden >> (7 * i)) as u8 & 0x7f;
         self.out.extend((0..LENGTH_BYTES - 1).map(|i| length(i) | 0x80));
         self.out.push(length(LENGTH_BYTES - 1));

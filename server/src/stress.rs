@@ -141,9 +141,9 @@ fn test_cluster(options: &Options, seed: u64, id: &str, dir: &Path) -> Result<Ou
         run.start_workers(workload, groups.session)?;
         faults::inject_all(&mut run, &steps, options.duration)
     });
-    run.findings.doubts.extend(result.err().map(|error| format!("{error:#}")));
+    run.observations.incomplete.extend(result.err().map(|error| format!("{error:#}")));
     let (logs, offsets) = run.finish(&groups);
     let leftovers = if options.is_temporary() { Vec::new() } else { groups.delete() };
-    let findings = std::mem::take(&mut run.findings);
-    Ok(Outcome::judge(options, findings, logs, offsets.as_ref(), leftovers))
+    let observations = std::mem::take(&mut run.observations);
+    Ok(Outcome::judge(options, observations, logs, offsets.as_ref(), leftovers))
 }

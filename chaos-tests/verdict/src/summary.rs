@@ -43,16 +43,16 @@ pub struct Summary {
     /// The details of a violation that concerns one key have the form `KEY: sentence`.
     pub violations: Vec<InvariantViolation>,
     /// Why the run cannot pass, even without a violation.
-    pub doubts: Vec<String>,
-    /// Further findings, as the lines above the verdict.
-    pub findings: Vec<String>,
+    pub incomplete: Vec<String>,
+    /// The lines above the verdict.
+    pub headlines: Vec<String>,
 }
 
 impl Summary {
     pub fn verdict(&self) -> Verdict {
         if !self.violations.is_empty() {
             Verdict::Violated
-        } else if !self.doubts.is_empty() {
+        } else if !self.incomplete.is_empty() {
             Verdict::Inconclusive
         } else {
             Verdict::Passed
@@ -91,11 +91,11 @@ impl fmt::Display for Summary {
         if self.violations.len() > LISTED_MAX {
             writeln!(f, "violations not listed: {}", self.violations.len() - LISTED_MAX)?;
         }
-        for doubt in &self.doubts {
-            writeln!(f, "incomplete: {doubt}")?;
+        for reason in &self.incomplete {
+            writeln!(f, "incomplete: {reason}")?;
         }
-        for finding in &self.findings {
-            writeln!(f, "{finding}")?;
+        for headline in &self.headlines {
+            writeln!(f, "{headline}")?;
         }
         write!(f, "verdict: {}", self.verdict().name())
     }
@@ -109,7 +109,7 @@ mod tests {
     fn a_violation_outweighs_a_doubt() {
         let mut summary = Summary { unit: "key", ..Summary::default() };
         assert_eq!(summary.verdict().exit_code(), 0);
-        summary.doubts.push("interrupted".into());
+        summary.incomplete.push("interrupted".into());
         assert_eq!(summary.verdict().exit_code(), 1);
         let violation = InvariantViolation { invariant: "one-believer", details: "k: a, b".into() };
         summary.violations = vec![violation; 12];

@@ -45,7 +45,7 @@ pub struct Timeline {
     pub marks: Vec<(Ms, String)>,
     pub broken: Option<(Ms, String)>,
     /// Why a run without a violation is inconclusive.
-    pub doubts: Vec<String>,
+    pub incomplete: Vec<String>,
     pub findings: Vec<Finding>,
     /// When the last fault before the violation was injected. The last moments include it.
     pub last_fault: Option<Ms>,

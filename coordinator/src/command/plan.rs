@@ -29,7 +29,7 @@ pub struct PlanView {
     pub members: Vec<PlannedMember>,
     /// The limit on moves delays further moves until these are done.
     pub moves_left: bool,
-    /// The moves by load among `moves`, and the best ones that do not pay yet.
+    /// The moves by load among `moves`, and the best moves whose gain is still below their price.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub by_load: Vec<LoadMove>,
 }

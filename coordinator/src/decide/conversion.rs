@@ -28,8 +28,8 @@ pub fn open_streams_group(
     let is_unused = draft.group().is_none_or(|g| g.members_count() == 0 && g.holds.is_empty());
     match draft.group().map(Group::kind) {
         Some(GroupKind::Streams(_)) => Ok(()),
-        // The member was in a group that is gone. It can join again, while "no such group" would
-        // end its process.
+        // The member was in a group that is gone. This error lets it join again, whereas "no such
+        // group" would end its process.
         None | Some(GroupKind::Consumer | GroupKind::Classic(_)) if epoch != 0 => {
             Err(unknown_member(member))
         }
@@ -253,7 +253,7 @@ fn converted(draft: &Draft, classic: &ClassicGroup) -> Result<Vec<ConvertedMembe
 }
 
 /// Converts a consumer group to a classic group if only classic members are left. Returns whether
-/// it did. With `because` the members must join again.
+/// it did. If `because` gives a reason, the members must join again.
 ///
 /// A group with held partitions stays a consumer group, because a classic group cannot hold them
 /// (`safety.md` 13).

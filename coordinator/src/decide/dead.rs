@@ -38,13 +38,13 @@ pub fn declare(
     let tombstone = Record::DeclaredDead { member: member.clone(), incarnation };
     if let Some(removal) = current.map(|m| Removal::stopped(m)) {
         let crash = Crash::of(draft, member);
-        let consumer = remove_member(draft, member, removal);
+        let was_classic = remove_member(draft, member, removal);
         draft.add_record(tombstone);
         rebalance_after_removal(
             draft,
             group,
             member,
-            consumer,
+            was_classic,
             HistoryKind::Removed,
             cause.clone(),
             crash,

@@ -1,5 +1,6 @@
 //! Records what a member has stated, and forgets the partitions that it gave up long ago. The rules
-//! for making statements are in `http/statements.rs`; targets and administrators need this part too.
+//! for making statements are in `http/statements.rs`. This part is separate, because targets and
+//! administrators need it too.
 
 use crate::{
     draft::Draft,

@@ -23,14 +23,15 @@ pub struct Sender<'a> {
     pub instance_id: Option<&'a InstanceId>,
     /// The session timeout that the group has for this protocol.
     pub session_ms: u64,
-    /// Whether the heartbeat reports what it owns, and nothing that is not assigned to this member.
+    /// Whether the heartbeat has a report, and that report lists only partitions assigned to this
+    /// member.
     pub reports_only_assigned: &'a dyn Fn(&Member) -> bool,
-    /// A response with a later epoch may be lost, and the report proves nothing by its epoch
+    /// A response with a later epoch may have been lost, so the report's epoch proves nothing
     /// (`safety.md` 46).
     pub may_lag: bool,
 }
 
-/// Refuses a negative epoch that is no way to leave.
+/// Refuses a negative epoch that does not stand for a leave.
 pub fn check_leave_epoch(epoch: Epoch, instance: Option<&InstanceId>) -> Result<(), GroupError> {
     match epoch {
         STATIC_LEAVE_EPOCH if instance.is_none() => {

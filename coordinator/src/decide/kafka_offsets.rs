@@ -97,7 +97,7 @@ fn check_kafka_commit(
     };
     let has_other_owner = group.reader_of(p).is_some_and(|x| x.member != *id);
     let exists = topic.is_some_and(|t| (0..t.partitions).contains(&p.partition));
-    // The system that stores the offsets has its own limit, and knows its topics best.
+    // The system that stores the offsets has its own limit, and checks the topics itself.
     let is_stored_here = !draft.context.limits.external_offsets;
     match () {
         () if is_stored_here && offset.metadata.len() > METADATA_MAX => {
@@ -135,7 +135,7 @@ pub fn fetch(
         Some(m) => m.clone(),
     };
     let g = require_group(draft, group)?;
-    // Kafka checks no members of classic groups, and some clients state none of their generations.
+    // Kafka does not check the members of classic groups here, and some clients send no generation.
     if g.is_classic() {
         return Ok(Response::Offsets(asked(g)));
     }

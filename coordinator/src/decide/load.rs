@@ -21,11 +21,11 @@ const EXPLAINED_MAX: usize = 50;
 #[derive(Clone, Debug)]
 pub struct ClosedSlot {
     pub history: Arc<History>,
-    /// Set if a move pays: the target, and the group epoch that it follows.
+    /// Set if a move's gain exceeds its price: the target, and the group epoch that it follows.
     pub target: Option<(Epoch, NextTarget)>,
 }
 
-/// Adds a slot to the history, and decides it if the group is stable.
+/// Adds a slot to the load history, and looks for moves if the group is stable.
 pub fn close_slot(
     group: &Group,
     image: &Metadata,
@@ -49,7 +49,8 @@ pub fn close_slot(
     ClosedSlot { history: of.measured.history, target: target.map(|t| (group.epoch, t)) }
 }
 
-/// Explains the moves of the target that was just recorded, and bars their return.
+/// Explains the moves of the target that was just recorded, and keeps the partitions from moving
+/// back.
 pub fn record_moves(draft: &mut Draft, moves: &[LoadMove]) {
     let Some(group) = draft.group().filter(|_| !moves.is_empty()) else { return };
     let left = |x: &LoadMove| Some((LoadId::of(group, &x.moved.partition), x.moved.from.clone()?));

@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 /// Whether changed topics raise the group epoch.
 #[derive(Clone, Copy)]
 pub enum Bump<'a> {
-    /// Yes, if one of these topics changed: those subscribed when the command began.
+    /// Raises the epoch if one of these topics has changed. The group subscribed to them when the
+    /// command began.
     If(&'a BTreeSet<TopicName>),
     /// No: the command has raised it already.
     Done,
@@ -110,8 +111,8 @@ fn refresh_topics(draft: &mut Draft, bump: Bump<'_>) -> Option<String> {
         if deleted.is_empty() {
             return None;
         }
-        // The next change of a subscribed topic counts the other differences, as Kafka's hash of
-        // the topics does. Only deleted topics are removed now.
+        // Only deleted topics are removed now. The other differences count at the next change of a
+        // subscribed topic, as with Kafka's hash of the topics.
         topics = group.topics.clone();
         topics.retain(|t, _| !deleted.contains(t));
     }

@@ -39,7 +39,7 @@ pub enum Task {
         image: Arc<Metadata>,
         measurements: Measurements,
     },
-    /// Adds a slot to the history of the load, and looks for moves that pay.
+    /// Adds a slot to the history of the load, and looks for moves whose gain exceeds their price.
     CloseSlot {
         group: Arc<Group>,
         image: Arc<Metadata>,

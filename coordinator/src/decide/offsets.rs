@@ -43,8 +43,8 @@ pub fn group_with_offsets<'a>(draft: &'a Draft, group: &GroupId) -> Result<&'a G
     Ok(g)
 }
 
-/// Refuses the first Kafka member of a group whose offsets are here, for the same reason. A group
-/// with keys has only HTTP members.
+/// Refuses the first Kafka member of a group whose offsets Baton stores, because the upstream would
+/// store that member's offsets. A group with keys has only HTTP members.
 pub fn check_kafka_join(limits: &Limits, group: &Group) -> Result<(), GroupError> {
     refuse_if(
         group.keys.is_some(),
@@ -110,7 +110,7 @@ pub fn accept(
 }
 
 /// Decides a commit of a Kafka client without tokens. The caller has checked the sender, as Kafka
-/// does. `create` is that of [`put_without_token`].
+/// does. `create` is passed on to [`put_without_token`].
 pub fn commit_without_token(
     draft: &mut Draft,
     offsets: &[CommitOffset],

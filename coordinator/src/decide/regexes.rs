@@ -14,7 +14,7 @@ use regex_syntax::{
 };
 use std::collections::BTreeSet;
 
-/// Maximum length of an expression, bytes. librdkafka joins all patterns of a consumer to one.
+/// Maximum length of an expression, bytes. librdkafka joins all patterns of a consumer into one.
 pub const LENGTH_MAX: usize = 16 << 10;
 /// Maximum number of states of a compiled expression.
 const STATES_MAX: u64 = 1 << 16;
@@ -72,7 +72,7 @@ fn describe(error: impl ToString) -> String {
     text.lines().last().unwrap_or("invalid expression").trim_start_matches("error: ").to_string()
 }
 
-/// About the number of states of the compiled expression.
+/// Estimates the number of states of the compiled expression.
 fn states(hir: &Hir) -> u64 {
     match hir.kind() {
         HirKind::Empty | HirKind::Look(_) | HirKind::Class(Class::Unicode(_)) => 1,

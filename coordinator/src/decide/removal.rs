@@ -87,7 +87,8 @@ pub fn disconnected(member: &MemberId, after_ms: u64) -> String {
     format!("the connection of {member} closed, and it did not return within {after_ms} ms")
 }
 
-/// Like a session that has expired: Kafka's members have no lease.
+/// Removes a disconnected Kafka member as if its session had expired. Such members have no lease to
+/// wait for.
 pub fn expire_disconnected(draft: &mut Draft, group: &GroupId, member: &MemberId, after_ms: u64) {
     let Some(m) = draft.member(member) else { return };
     let removal = Removal::stopped(m);
@@ -178,14 +179,14 @@ pub fn remove_and_rebalance(
 ) {
     let is_silent = matches!(kind, HistoryKind::Expired | HistoryKind::Takeover);
     let crash = is_silent.then(|| Crash::of(draft, member)).flatten();
-    let consumer = remove_member(draft, member, removal);
-    rebalance_after_removal(draft, group, member, consumer, kind, cause, crash);
+    let was_classic = remove_member(draft, member, removal);
+    rebalance_after_removal(draft, group, member, was_classic, kind, cause, crash);
 }
 
-/// Removes one member. Returns true unless it was a classic member.
+/// Removes one member. Returns whether it was a classic member.
 pub fn remove_member(draft: &mut Draft, member: &MemberId, removal: Removal) -> bool {
-    let (regex, consumer) =
-        draft.member(member).map_or((None, false), |m| (m.regex.clone(), !m.is_classic()));
+    let (regex, was_classic) =
+        draft.member(member).map_or((None, true), |m| (m.regex.clone(), m.is_classic()));
     let Removal { freed, held, fence } = removal;
     let keeps_topic_ids = !held.is_empty();
     draft.add_record(Record::Removed {
@@ -196,7 +197,7 @@ pub fn remove_member(draft: &mut Draft, member: &MemberId, removal: Removal) -> 
         keeps_topic_ids,
     });
     subscription::forget_regex(draft, regex.as_ref());
-    consumer
+    was_classic
 }
 
 /// Removes an HTTP member that left temporarily, because a Kafka member takes its instance id. The
@@ -212,7 +213,7 @@ pub fn replace_http_member(draft: &mut Draft, holder: &MemberId, new: &MemberId)
     );
 }
 
-/// Starts one rebalance for all members removed by a command. `consumer`: one of them was not a
+/// Starts one rebalance for all members removed by a command. `was_classic`: each of them was a
 /// classic member.
 ///
 /// The new target is computed now if the group has HTTP members, which may wait in a long
@@ -221,12 +222,12 @@ pub fn rebalance_after_removal(
     draft: &mut Draft,
     group: &GroupId,
     first: &MemberId,
-    consumer: bool,
+    was_classic: bool,
     kind: HistoryKind,
     cause: String,
     crash: Option<Crash>,
 ) {
-    if consumer && conversion::downgrade(draft, Some(&cause)) {
+    if !was_classic && conversion::downgrade(draft, Some(&cause)) {
         return;
     }
     start_rebalance(draft, group, kind, cause, Some(first));

@@ -298,7 +298,8 @@ fn classic(command: &ClassicCommand, limits: &Limits) -> Check {
     }
 }
 
-/// The subscription in the metadata of a classic consumer. Other metadata is passed on unread.
+/// Checks the subscription in the metadata of a classic consumer. Other metadata is passed on
+/// unread.
 fn embedded_subscription(metadata: &Opaque) -> Check {
     let Ok(s) = ConsumerProtocolSubscription::decode(&metadata.0) else { return Ok(()) };
     text("rack", s.rack.as_deref().unwrap_or_default(), NAME_MAX)?;

@@ -172,7 +172,7 @@ pub fn previously_subscribed_topics(draft: &Draft) -> BTreeSet<TopicName> {
 }
 
 /// Requests a job that resolves the group's regular expressions, if one is new, topics were
-/// created, or the last job is long ago.
+/// created, or the last job ran long ago.
 pub fn schedule_regex_refresh(draft: &mut Draft, before: &RegexSnapshot, unresolved: bool) {
     let (image, c) = (draft.context.metadata, &draft.context);
     let Some(group) = draft.group() else { return };

@@ -34,8 +34,8 @@ pub fn assignor_changed(group: &Group, limits: &Limits) -> bool {
 /// What differs between the inputs of the last target and those of a new one, as a sentence. None
 /// if nothing does, or if a new target is due anyway.
 ///
-/// Only inputs that no record contains are compared: the assignor, which also depends on the limits
-/// of the leader, and the layouts of topics.
+/// It compares only the inputs that no record contains: the assignor, which also depends on the
+/// limits of the leader, and the layouts of topics.
 pub fn changed_input(group: &Group, image: &Metadata, limits: &Limits) -> Option<String> {
     let before = &group.target_inputs;
     if assignor_changed(group, limits) {
@@ -178,7 +178,7 @@ pub fn record_task_target(draft: &mut Draft) {
 
 /// During a pause, gives the places of members that left to members without a place.
 fn fill_places(draft: &mut Draft) {
-    // Without a change there is no new place, and heartbeats must not search the group.
+    // Without a change no place has become free, so heartbeats skip the search through the group.
     if draft.records.is_empty() {
         return;
     }

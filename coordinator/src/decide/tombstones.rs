@@ -8,8 +8,8 @@ use crate::{
     types::{state::Group, tombstones::*},
 };
 
-/// Whether the sender of a join uses `predecessor_dead`, or may have done so unnoticed: an unknown
-/// process that has a revision may have joined before its group was deleted.
+/// Whether the sender of a join uses `predecessor_dead`, or may have used it without a record. An
+/// unknown process that has a revision may have done so before its group was deleted.
 pub fn may_have_claimed(group: &Group, heartbeat: &Heartbeat) -> bool {
     let is_known = || {
         group.members.get(&heartbeat.member).is_some_and(|m| m.incarnation == heartbeat.incarnation)

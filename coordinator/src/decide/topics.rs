@@ -47,7 +47,7 @@ pub fn missing_topics<'a>(
     })
 }
 
-/// The end of the cause of a change in the history, if a member subscribes to missing topics.
+/// A note for the history that names the missing topics that a member subscribes to.
 pub fn missing_topics_note<'a>(
     image: &Metadata,
     subscribed: impl IntoIterator<Item = &'a TopicName>,
@@ -66,7 +66,7 @@ pub fn has_consumers(classic: &ClassicGroup) -> bool {
 }
 
 /// The topics that the members of a classic group subscribe to, with any of their strategies. None:
-/// unknown, because they are no consumers or a subscription cannot be decoded.
+/// unknown, because they are not consumers or a subscription cannot be decoded.
 pub fn classic_subscriptions(classic: &ClassicGroup) -> Option<BTreeSet<TopicName>> {
     if !classic.members.is_empty() && !has_consumers(classic) {
         return None;

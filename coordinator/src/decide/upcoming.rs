@@ -17,8 +17,8 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The preparations of a group that were meant for earlier topics. Only the target before the next
-/// one can tell.
+/// The preparations of a group that were meant for topics that have since been replaced. They must
+/// be found before the next target is recorded.
 pub struct OutdatedTopics(BTreeSet<TopicName>);
 
 impl OutdatedTopics {
@@ -140,10 +140,11 @@ fn difference(
     })
 }
 
-/// Carries out the planned moves that wait no longer: to `member`, or to any member. The assignor
-/// does not run again, so it cannot change its mind about a move that was prepared.
+/// Carries out the planned moves that need not wait any longer: to `member`, or to any member. The
+/// assignor does not run again, so it cannot change its mind about a move that was prepared.
 ///
-/// If a new target is due or the group is paused, that target or the end of the pause does it.
+/// If a new target is due or the group is paused, the moves wait for that target or for the end of
+/// the pause.
 pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
     let Some(group) = draft.group().filter(|g| g.epoch == g.target_epoch && g.pause.is_none())
     else {
@@ -204,7 +205,7 @@ pub fn expire_preparations(draft: &mut Draft, id: &MemberId, asked_at: Assignmen
     let late = m.upcoming.moves.iter().filter(is_late).map(|(p, _)| p.clone());
     let (waiting, late): (Vec<_>, Vec<_>) = late.partition(|p| can_wait(g, &checkup, p));
     let reason = format!("not prepared within {timeout_ms} ms");
-    // These calls keep running. Retries of one that hangs would fill all slots of the member.
+    // The member's `prepare` calls keep running. Retrying one that hangs would fill all its slots.
     if !waiting.is_empty() {
         let reason = format!("{}: {reason}", g.labels(&waiting));
         let timer = Timer::ExpirePreparation { member: id.clone(), asked_at };
@@ -261,7 +262,8 @@ fn schedule_retry(draft: &mut Draft, id: &MemberId, reason: &str) -> u32 {
     attempts
 }
 
-/// Asks for the postponed preparations under a new id, which every library takes for new requests.
+/// Asks for the postponed preparations under a new id, so that every library treats them as new
+/// requests.
 pub fn retry_preparations(draft: &mut Draft, id: &MemberId) {
     move_prepared(draft, Some(id));
     let (Some(g), Some(m), checkup) = (draft.group(), draft.member(id), draft.checkup()) else {

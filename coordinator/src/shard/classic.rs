@@ -225,7 +225,7 @@ pub(super) fn take_over(
     }
 }
 
-/// Creates the volatile state again that belongs to a lost batch.
+/// Rebuilds the volatile state of each group whose batch was lost.
 pub(super) fn restart_rejected(
     leader: &mut LeaderState,
     out: &mut VecDeque<Action>,
@@ -249,8 +249,8 @@ fn disarm(leader: &mut LeaderState, id: &GroupId) {
 }
 
 /// The time limits for joining and syncing in a consumer group continue if the group is converted
-/// to a classic one and back, as in Kafka. A classic group removes no member for them, but cancels
-/// those that a member meets.
+/// to a classic one and back, as in Kafka. While the group is classic, they remove no member, and
+/// are cancelled once the member joins or syncs.
 fn outlives_conversion(timer: &Timer) -> bool {
     matches!(timer, Timer::ExpireMemberJoin { .. } | Timer::ExpireMemberSync { .. })
 }

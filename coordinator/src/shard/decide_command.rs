@@ -103,8 +103,8 @@ pub(super) fn decide_command(
     let group = builder.group_ref(view.state, &queued.group);
     let commit = classic::generation_commit(queued, group);
     if commit.is_some() || classic::is_classic_command(&queued.source, group) {
-        // A classic transition changes the leader's volatile state at once. So no command before it
-        // may be decided again, and it waits if a draft is still to be checked.
+        // A classic transition changes the leader's volatile state at once, so the commands before
+        // it cannot be decided again. It therefore waits while a draft is unchecked.
         return !builder.is_unchecked(&queued.group)
             && classic::decide(view, builder, commit.as_ref().unwrap_or(queued));
     }
@@ -444,7 +444,8 @@ fn respond_without_records(
             }
         }
     }
-    // Not in the past: a deadline in the past means that the driver was late, and moves all timers.
+    // The deadline must not be in the past, which would mean that the driver was late, and move all
+    // timers.
     let at = attempt.next_assignment.max(builder.now.mono_ms);
     arm_assign(view.leader, &w.group, group.as_deref(), at);
     if attempt.reuses_draft {

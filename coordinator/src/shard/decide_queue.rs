@@ -79,7 +79,8 @@ pub(super) fn decide_queue(view: &mut LeaderView, budget: Budget, now: Now) {
     }
 }
 
-/// Notes which requests have taken their first steps. `waiting` are those that took none now.
+/// Notes which requests have taken their first steps. `waiting` are those that took no step in this
+/// pass.
 fn mark_unfinished<'a>(
     leader: &mut LeaderState,
     builder: &EntryBuilder,

@@ -169,8 +169,8 @@ impl EntryBuilder {
             u.commands.push(Arc::clone(queued));
         }
     }
-    /// A record of this command, or of an earlier one, contradicts the draft. The check of the
-    /// draft finds out which.
+    /// A record of this command, or of an earlier one, contradicts the draft. Checking the draft
+    /// shows which command it was.
     pub(super) fn mark_broken(&mut self, queued: &Arc<QueuedCommand>, saved: SavedValues) {
         self.remember(queued, saved);
         if let Some(u) = self.unchecked.get_mut(&queued.group) {
@@ -351,7 +351,7 @@ fn weight(records: &[Record]) -> usize {
             | C::Preparing
             | C::Generation { .. } => 0,
         },
-        // A partition costs less than its share of the bytes, but as much time as a small record.
+        // A partition in a list takes few bytes, but as much time as a small record.
         Record::Reconciled(r) => 50 * (r.released.len() + r.revoked.len() + r.granted.len()),
         Record::Removed { freed, .. } => 50 * freed.len(),
         Record::Replaced(r) => 50 * r.tokens.len(),

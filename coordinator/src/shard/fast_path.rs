@@ -39,7 +39,7 @@ impl Shard {
             return None;
         }
         let g = self.state.groups.get(group)?;
-        // A cheap test that excludes most other heartbeats. The draft below is the exact one.
+        // A cheap test that excludes most other heartbeats. The draft below is the exact test.
         let may_be_unchanged = repeats_state(command, g.members.get(member)?)
             && g.reachable_epoch() == g.target_epoch
             && !g.can_continue_moves()

@@ -54,7 +54,8 @@ pub(super) fn follow_batch(
     }
 }
 
-/// Starts the timers of a new leader. It hears from every member before it trusts any more of them.
+/// Starts the timers of a new leader. It waits one session, so that every member has reported its
+/// failures.
 pub(super) fn arm_timers(leader: &mut LeaderState, id: &GroupId, group: &Group, now: Now) {
     if group.target_inputs.is_provisional() {
         let complete_at = now.mono_ms + group.config.session_timeout_ms;

@@ -124,8 +124,8 @@ pub(super) struct LongPoll {
     pub(super) command: Arc<QueuedCommand>,
     pub(super) until: Millis,
     pub(super) response: Response,
-    /// The group has changed since the response was decided, but with the target of this epoch the
-    /// member has nothing to do yet. The heartbeat is decided again when the wait ends.
+    /// The group has changed since the response was decided, but the target of this epoch gives the
+    /// member nothing to do yet. The heartbeat is decided again when the wait ends.
     pub(super) passed_over: Option<Epoch>,
     /// Only another target can change that, or a batch that names the member.
     pub(super) has_its_target: bool,
@@ -145,11 +145,11 @@ pub(super) struct Contacts {
 pub(super) struct NewestHeartbeat {
     pub(super) incarnation: Incarnation,
     pub(super) poll: Option<PollId>,
-    /// The member uses long polls, even if this heartbeat is none.
+    /// The member uses long polls, even if this heartbeat is not one.
     pub(super) uses_polls: bool,
     pub(super) arrived: Millis,
     pub(super) wait_ms: Millis,
-    /// Until then the member has no reason of its own to abort it.
+    /// Until this time, the member itself has no reason to abort the heartbeat.
     pub(super) conclusive_until: Millis,
 }
 

@@ -73,7 +73,7 @@ pub(super) struct LeaderState {
     pub(super) lapsed_ms: Millis,
     /// When the timers were last started in full, on the clock of [`Self::lease_time`].
     pub(super) serving_since: Millis,
-    /// When the queue was last polled. A driver that runs polls all the time.
+    /// When the queue was last polled. A healthy driver polls it all the time.
     pub(super) polled_at: Millis,
     /// The shard's time and this node's clock when it became leader. The shard's time continues
     /// from there at the rate of this clock.
@@ -172,7 +172,8 @@ impl LeaderState {
         static NEW: LeaderGroup = LeaderGroup::NEW;
         self.groups.get(id).unwrap_or(&NEW)
     }
-    /// Only for a group that exists, or that an entry creates. Otherwise nothing would drop it.
+    /// Call this only for a group that exists, or that an entry creates. Otherwise nothing would
+    /// drop the new value.
     pub(super) fn group_mut(&mut self, id: &GroupId) -> &mut LeaderGroup {
         self.groups.entry(id.clone()).or_insert_with(|| LeaderGroup::NEW)
     }
@@ -231,8 +232,8 @@ impl LeaderState {
     /// Restarts the timers that belong to the entry in flight: its members and phases are not part
     /// of the replicated state yet. Returns the timers with their new deadlines.
     ///
-    /// Expired timers whose commands still wait in the queue have not expired after all. Their
-    /// commands are dropped, and they restart too (`safety.md` 19).
+    /// Timers whose expiry still waits in the queue restart too, and that expiry is dropped
+    /// (`safety.md` 19).
     pub(super) fn restart_timers_in_flight(&mut self, now: Now) -> Vec<ArmedTimer> {
         let mut expired = Vec::new();
         self.deferred = Default::default();

@@ -28,7 +28,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-/// A driver that is late by more than this, ms, moves all timers.
+/// If the driver is late by more than this many ms, all timers are postponed.
 const LATE_MS: u64 = 200;
 
 impl Shard {

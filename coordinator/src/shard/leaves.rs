@@ -73,7 +73,7 @@ impl LongPoll {
     }
 }
 
-/// Whether the member is at work, and keeps all its partitions. A join stays quick because neither
+/// Whether the member is working, and keeps all its partitions. A join stays quick because neither
 /// the new member nor those that make room for it are delayed.
 fn can_only_gain(heartbeat: &ConsumerHeartbeat, group: &Group) -> bool {
     let (Some(member), Some(target)) =

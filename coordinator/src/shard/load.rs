@@ -78,7 +78,7 @@ impl LeaderView<'_> {
 }
 
 impl Shard {
-    /// Takes the offsets of a Kafka group, from which its load follows.
+    /// Notes the offsets of a Kafka group, from which its load is computed.
     pub fn note_offsets(&mut self, group: &GroupId, reading: OffsetReading) {
         let is_wanted = self.group(group).is_some_and(Group::balances_by_load);
         if let Some(leader) = self.leader_state.as_mut().filter(|_| is_wanted) {

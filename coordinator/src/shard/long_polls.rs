@@ -218,7 +218,7 @@ pub(super) fn wake_long_polls(
 enum NextStep {
     /// It has exactly its target partitions.
     None,
-    /// When another member releases one of its target partitions.
+    /// It has news once another member releases one of its target partitions.
     AfterRelease,
     /// It gains or loses partitions with its next heartbeat, which therefore writes a record.
     Move,

@@ -31,9 +31,9 @@ impl Shard {
         }
     }
 
-    /// Lets the next entry drop each group's history records below a number, if this node leads. The
-    /// numbers must come from the applied state. They cannot reach a later group of the same name,
-    /// because deleting and creating it takes two entries.
+    /// Lets the next entry drop each group's history records below a number, if this node leads.
+    /// The numbers must come from the applied state. They cannot affect a later group of the same
+    /// name, because deleting and creating it takes two entries.
     pub fn trim_history(&mut self, trimmed: BTreeMap<GroupId, u64>) {
         if let Some(leader) = &mut self.leader_state {
             leader.persist_time |= !trimmed.is_empty();
@@ -61,7 +61,7 @@ impl Shard {
         if before.and(after).is_none() {
             leader.groups.entry(batch.group.clone()).and_modify(|g| g.grown = 0);
         } else if change != 0 {
-            // The reserve exists to replace members, so doing that must not use it up.
+            // The reserve is there for replacing members, so a replacement must not use it up.
             let former = |g: Option<&Group>| g.map_or(0, footprint::of_former_members) as i64;
             leader.group_mut(&batch.group).grown += change - (former(after) - former(before));
             leader.counts_growth = true;

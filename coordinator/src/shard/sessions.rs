@@ -76,10 +76,10 @@ fn session_of(group: &Group, member: &MemberId) -> Option<u64> {
 }
 
 impl Shard {
-    /// The connection of a Kafka member has closed, as that of a killed process does long before its
-    /// session expires. If the group sets `consumer.disconnect.timeout.ms`, the member has that long
-    /// to return. `heard_at`: when it was heard last on this connection. If
-    /// it was heard later, or has a long poll, it has another one.
+    /// Handles a Kafka member's closed connection, which can reveal a killed process long before
+    /// its session expires. If the group sets `consumer.disconnect.timeout.ms`, the member has that
+    /// long to return. `heard_at`: when it was heard last on this connection. If it was heard
+    /// later, or has a long poll, it has another connection.
     pub fn connection_ended(
         &mut self,
         group: &GroupId,

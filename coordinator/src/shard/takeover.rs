@@ -2,7 +2,7 @@
 //! if its group has set `consumer.takeover.timeout.ms` (`safety.md` 44).
 //!
 //! The kernel closes the connections of a process that crashes. A live member closes them too, so
-//! the rules here look for every reason to let the session decide instead.
+//! the rules here wait for the session to expire whenever there is doubt.
 
 use super::{
     actions::Now,
@@ -17,11 +17,11 @@ use crate::{
     types::{ids::*, state::*},
 };
 
-/// After most members of a group were cut off, sessions decide for this time, ms. The members return
-/// one by one, and their proxy may close further connections.
+/// How long quick takeover is off after most members of a group were cut off, ms. The members
+/// return one by one, and their proxy may close further connections.
 const COMMON_CAUSE_MS: Millis = 5_000;
-/// A request that was closed sooner after its arrival may have been delayed on its way, and its
-/// sender may have sent others since, ms.
+/// The minimum time that a request must have been open, ms. One that was closed sooner may have
+/// been delayed on its way, and its sender may have sent others since.
 const OPEN_MIN_MS: Millis = 5;
 
 /// Notes a heartbeat that has arrived. It clears its member of any suspicion.

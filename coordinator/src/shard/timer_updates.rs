@@ -155,7 +155,7 @@ fn arm_member(leader: &mut LeaderState, group: &GroupId, id: &MemberId, member: 
     let revocations = || member.pending.iter().map(|(p, x)| Timer::revocation(id, member, p, x));
     let limits: BTreeSet<(Timer, Millis)> = match member.kind() {
         MemberKind::Http | MemberKind::Consumer => revocations().collect(),
-        // It is asked to join again instead, within the same time.
+        // Such a member is asked to join again instead, within the same time limit.
         MemberKind::Classic(_) => BTreeSet::new(),
         MemberKind::Streams(s) => {
             let timer = Timer::ExpireRebalance { member: id.clone(), revoked_at: s.revoked_at };
@@ -213,7 +213,8 @@ pub(super) fn sweep_retention(
             leader.queue_timer(id, Timer::Sweep, now);
         }
         if budget.free < budget.limit / 2 {
-            // Departures cannot be refused, so they would exceed a full budget for the whole time.
+            // Departures cannot be refused, so their tombstones could keep the state above a full
+            // budget until they expire.
             let keep_ms = if budget.free == 0 { 0 } else { limits.tombstone_ms };
             sweep_tombstones(leader, id, g, keep_ms, now);
         }

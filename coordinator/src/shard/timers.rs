@@ -108,7 +108,8 @@ impl Timers {
         self.get(group, timer).map(|x| x.at)
     }
     /// When the session of a member expires, and how often it was renewed. The deadline alone does
-    /// not show a heartbeat: after the timeout was lowered, a renewal can arrive at the same one.
+    /// not show a heartbeat: after the timeout was lowered, a renewal can result in the same
+    /// deadline.
     pub fn session(&self, group: &GroupId, member: &MemberId) -> Option<(Millis, u64)> {
         let session = self
             .get(group, &Timer::ExpireSession { member: member.clone() })

@@ -87,7 +87,7 @@ fn take_over(run: &mut Run, killed: usize, frozen: usize) -> Result<()> {
     let moved = wait_for_new_owners(run, killed, frozen);
     let worker = run.workers.current[frozen].name.clone();
     let time = frozen_at..run.workers.now();
-    run.findings.freezes.push(Freeze { worker: worker.clone(), time });
+    run.observations.freezes.push(Freeze { worker: worker.clone(), time });
     run.workers.current[frozen].signal(libc::SIGCONT);
     let Some(keys) = moved? else {
         // It is a violation only if they stay idle without the fault.
@@ -165,7 +165,7 @@ fn run_command(run: &mut Run, text: &str) -> Result<()> {
         }
         if let Err(error) = run.tick() {
             run.report(EventKind::Recovery, waiting);
-            run.findings.doubts.push(format!("{error:#}"));
+            run.observations.incomplete.push(format!("{error:#}"));
             run.workers.stop(0..run.workers.current.len(), libc::SIGTERM);
             bail!("the last fault, `{text}`, {}", describe_exit(child.wait()?));
         }

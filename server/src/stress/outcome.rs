@@ -37,10 +37,10 @@ pub struct Event {
 
 /// What became known while the workers ran.
 #[derive(Default)]
-pub struct Findings {
+pub struct Observations {
     pub events: Vec<Event>,
     pub violations: Vec<InvariantViolation>,
-    pub doubts: Vec<String>,
+    pub incomplete: Vec<String>,
     pub freezes: Vec<Freeze>,
     pub longest_node_outage: Duration,
     pub lease: Duration,
@@ -58,16 +58,23 @@ pub struct Outcome {
 impl Outcome {
     pub fn judge(
         options: &Options,
-        findings: Findings,
+        observations: Observations,
         mut logs: Vec<WorkerLog>,
         offsets: Option<&Offsets>,
         leftover_groups: Vec<String>,
     ) -> Outcome {
-        let Findings { events, violations, mut doubts, freezes, longest_node_outage, lease } =
-            findings;
+        let Observations {
+            events,
+            violations,
+            mut incomplete,
+            freezes,
+            longest_node_outage,
+            lease,
+        } = observations;
         let availability = Availability::measure(&logs, &freezes, longest_node_outage, lease);
         if options.require_availability && availability.lost_leases > 0 {
-            doubts.push("--require-availability is set, and a healthy worker lost a lease".into());
+            incomplete
+                .push("--require-availability is set, and a healthy worker lost a lease".into());
         }
         logs.iter_mut().for_each(remove_late_grants);
         let report = match offsets {
@@ -75,7 +82,7 @@ impl Outcome {
             None => check_unfinished_run(&logs),
         };
         for key in &report.linearizability.undecided {
-            doubts.push(format!("too many commits to check their order: {key}"));
+            incomplete.push(format!("too many commits to check their order: {key}"));
         }
         let findings = availability.findings();
         let summary = Summary {
@@ -84,8 +91,8 @@ impl Outcome {
             grants: report.beliefs.len() as u64,
             commits: report.acks.len() as u64,
             violations: [report.violations, violations].concat(),
-            doubts,
-            findings: findings
+            incomplete,
+            headlines: findings
                 .iter()
                 .map(|finding| format!("{}: {}", finding.title.to_lowercase(), finding.text))
                 .collect(),
@@ -105,7 +112,7 @@ impl Outcome {
             let mut faults = events.iter().filter(|event| event.kind == EventKind::Fault);
             faults.rfind(|fault| fault.at_ms <= *broken_at).map(|fault| fault.at_ms)
         });
-        timeline.doubts.clone_from(&summary.doubts);
+        timeline.incomplete.clone_from(&summary.incomplete);
         timeline.findings = findings;
         timeline.is_for_operators = true;
         Outcome {
@@ -134,7 +141,7 @@ impl Outcome {
     }
 
     pub fn json(&self, seed: u64, logs: Option<&Path>) -> Value {
-        let Summary { faults, grants, commits, violations, doubts, .. } = &self.summary;
+        let Summary { faults, grants, commits, violations, incomplete, .. } = &self.summary;
         let violations: Vec<Value> = violations
             .iter()
             .map(|found| json!({"invariant": found.invariant, "details": found.details}))
@@ -144,7 +151,7 @@ impl Outcome {
             "availability": self.availability,
             "seed": seed,
             "violations": violations,
-            "incomplete": doubts,
+            "incomplete": incomplete,
             "faults": faults,
             "grants": grants,
             "commits": commits,

@@ -6,7 +6,7 @@ use super::{
     groups::{Groups, Offsets, key_label},
     monitor::Monitor,
     node_exit,
-    outcome::{Event, EventKind, Findings},
+    outcome::{Event, EventKind, Observations},
     worker::Workload,
     workers::{Commit, Workers},
 };
@@ -38,7 +38,7 @@ pub struct Run<'a> {
     pub nodes: Vec<Node>,
     pub workers: Workers,
     pub monitor: Monitor,
-    pub findings: Findings,
+    pub observations: Observations,
     session: Duration,
     stop: Receiver<&'static str>,
 }
@@ -56,7 +56,7 @@ impl<'a> Run<'a> {
             nodes: Vec::new(),
             workers: Workers::default(),
             monitor,
-            findings: Findings::default(),
+            observations: Observations::default(),
             session: Duration::ZERO,
             stop,
         }
@@ -85,7 +85,7 @@ impl<'a> Run<'a> {
         let at_ms = self.workers.now() / MS;
         let seconds = at_ms as f64 / 1e3;
         self.options.print_progress(&format!("{seconds:>6.1} s  {}", printable(&text)));
-        self.findings.events.push(Event { at_ms, kind, text });
+        self.observations.events.push(Event { at_ms, kind, text });
     }
 
     /// Waits a moment, and looks at the signals and at all processes.
@@ -114,7 +114,11 @@ impl<'a> Run<'a> {
             if let Some(cause) = node_exit::local_cause(node, status) {
                 bail!("node {} is down for a reason outside Baton: {cause}", node.id);
             }
-            self.findings.violations.push(node_exit::crash(node.id, status, self.workers.now()));
+            self.observations.violations.push(node_exit::crash(
+                node.id,
+                status,
+                self.workers.now(),
+            ));
             let exit = describe_exit(status);
             bail!("node {} {exit}; its log ends with:\n{}", node.id, tail(&node.log));
         }
@@ -178,7 +182,7 @@ impl<'a> Run<'a> {
         let now = self.workers.now();
         for key in self.idle_keys(since) {
             let last = self.workers.commits.get(&key);
-            self.findings.violations.push(idle_key(&key, last, now, 3 * self.session));
+            self.observations.violations.push(idle_key(&key, last, now, 3 * self.session));
         }
         bail!("the run ended because keys did not recover");
     }
@@ -197,9 +201,11 @@ impl<'a> Run<'a> {
         let offsets = groups.read_offsets().map_err(|e| e.context("cannot read the final offsets"));
         let nodes = self.watch_nodes();
         let errors = [logs.as_ref().err(), offsets.as_ref().err(), nodes.as_ref().err()];
-        self.findings.doubts.extend(errors.iter().flatten().map(|error| format!("{error:#}")));
-        self.findings.longest_node_outage = self.monitor.longest_outage;
-        self.findings.lease = groups.lease();
+        self.observations
+            .incomplete
+            .extend(errors.iter().flatten().map(|error| format!("{error:#}")));
+        self.observations.longest_node_outage = self.monitor.longest_outage;
+        self.observations.lease = groups.lease();
         (logs.unwrap_or_default(), offsets.ok())
     }
 }

@@ -1,8 +1,11 @@
-//! The coordinator of the upstream for members of the consumer protocol, before Baton takes the
+//! Simulates Kafka's coordinator for members of the consumer protocol, before Baton takes the
 //! group over. One of them uses the address of the upstream.
 
 use super::{PARTITIONS, TOPIC_ID};
-use baton_kafka::codec::messages::*;
+use baton_kafka::{
+    codec::messages::*,
+    error_codes::{GROUP_ID_NOT_FOUND, UNKNOWN_MEMBER_ID},
+};
 use madsim::time::Instant;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +15,6 @@ use std::{
 const SESSION: Duration = Duration::from_secs(45);
 /// All members have this epoch. Those of Baton are the same or higher.
 const EPOCH: i32 = 1;
-const UNKNOWN_MEMBER_ID: i16 = 25;
 const DIRECT_MEMBER: &str = "direct";
 
 #[derive(Default)]
@@ -92,7 +94,7 @@ impl Consumers {
         let refuse =
             |error_code| ConsumerGroupHeartbeatResponse { error_code, ..Default::default() };
         if is_locked {
-            return refuse(69);
+            return refuse(GROUP_ID_NOT_FOUND);
         }
         if r.member_epoch < 0 {
             self.members.remove(&r.member_id);

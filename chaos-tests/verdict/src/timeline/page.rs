@@ -109,9 +109,9 @@ fn verdict(t: &Timeline, focus: Option<&Focus>, about: &About) -> String {
             escape(&f.what),
             meaning(&f.invariant)
         ),
-        None if !t.doubts.is_empty() => format!(
+        None if !t.incomplete.is_empty() => format!(
             "<p class=\"verdict open\"><b>Inconclusive:</b> {}.{bug}{replay}</p>",
-            escape(&t.doubts.join("; "))
+            escape(&t.incomplete.join("; "))
         ),
         None if t.findings.iter().any(|finding| finding.is_warning) => format!(
             "<p class=\"verdict open\"><b>Passed with a warning.</b> No {rule} was broken.\

@@ -103,7 +103,7 @@ fn run_without_a_violation_has_a_page() {
     let mut t = timeline();
     t.broken = None;
     assert!(t.html(&about(&[])).contains("No invariant was broken"));
-    t.doubts.push("<b> failed".into());
+    t.incomplete.push("<b> failed".into());
     let html = t.html(&about(&[]));
     assert!(html.contains("Inconclusive:</b> &lt;b&gt; failed") && !html.contains("Passed"));
     assert!(Timeline::default().html(&About::default()).contains("<svg"));

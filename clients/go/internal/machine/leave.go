@@ -26,8 +26,8 @@ func (m *Machine) LeaveWithin(limit, now time.Duration) {
 	}
 }
 
-// HandOver is like LeaveWithin, but keeps each partition until its next owner is prepared. It waits
-// no longer when only finish is left of the limit.
+// HandOver is like LeaveWithin, but keeps each partition until its next owner is prepared. It stops
+// waiting at limit minus finish.
 func (m *Machine) HandOver(limit, finish, now time.Duration) {
 	m.waitsUntil, m.handsOverUntil = now+max(limit-finish, 0), now+limit
 	m.upcoming.discard()

@@ -30,7 +30,8 @@ pub fn drain(draft: &mut Draft, group: &GroupId, drain: &Drain) -> Result<Respon
     Ok(Response::Drained { members })
 }
 
-/// The members with these ids and those in these racks. Racks come with the name of their field.
+/// The members with these ids and those in these racks. `field` names the request field that
+/// holds the racks, for error messages.
 pub fn select_members(
     group: &Group,
     ids: &BTreeSet<MemberId>,

@@ -81,7 +81,7 @@ pub fn rebalance(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupEr
     }
     require_no_pause(draft, g)?;
     require_current_metadata(draft)?;
-    // An operator asks for it after a repair, so every member gets its share again.
+    // Operators request a rebalance after fixing a fault, so every member gets its share again.
     forget_given_up(draft, u64::MAX);
     draft.effects.push(Effect::NoteHealth(HealthChange::Repaired));
     start_rebalance(draft, group, HistoryKind::Rebalance, draft.rebalance_request(), None);
@@ -91,7 +91,7 @@ pub fn rebalance(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupEr
 
 /// Lets a group that Baton takes over continue above Kafka's generation (`safety.md` 32).
 pub fn inherit_epoch(draft: &mut Draft, group: &GroupId, epoch: Epoch) -> Response {
-    // The number comes from the members' requests, and must leave room to count on.
+    // The number comes from the members' requests, so it must leave room for further increments.
     let epoch = epoch.min(Epoch::MAX / 2);
     let inherited = draft.group().and_then(|g| g.inherited_epoch).unwrap_or(0);
     if epoch > inherited {

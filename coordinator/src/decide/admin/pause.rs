@@ -41,14 +41,14 @@ pub fn resume(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupError
     Ok(Response::Paused { remaining_ms: 0 })
 }
 
-/// The time of the pause that ends at `until_ms` has passed.
+/// Ends the pause that was to last until `until_ms`.
 pub fn expire_pause(draft: &mut Draft, until_ms: u64) {
     if draft.group().and_then(|g| g.pause).is_some_and(|p| p.until_ms == until_ms) {
         end_pause(draft, "the pause has expired".into());
     }
 }
 
-/// One rebalance follows for all changes during the pause.
+/// Ends the pause. One rebalance covers all changes that were made during it.
 fn end_pause(draft: &mut Draft, cause: String) {
     draft.add_record(Record::Resumed);
     // A member that hands over releases its partitions during a pause. The old target would return

@@ -93,7 +93,8 @@ fn join(draft: &mut Draft, group: &GroupId, join: &JoinGroup) -> Result<Response
     let (regexes, subscribed) = (RegexSnapshot::of(draft), previously_subscribed_topics(draft));
     let (before, replaces_consumer) = admit(draft, group, join, &id)?;
     update_classic_metadata(draft, &id, join);
-    // A classic member starts no partitions between its join and its sync, so the join is exact.
+    // A classic member starts no partitions between its join and its sync, so the partitions in its
+    // join are exactly those that it owns.
     reconcile::reports::mark_seen(draft, &id, |_, _, _| true);
     let new = stated_metadata(join, &subscription).apply_to(&before);
     let change = update_member_metadata(draft, &id, &before, &new)?;
@@ -347,8 +348,8 @@ fn sync(draft: &mut Draft, group: &GroupId, sync: &SyncGroup) -> Result<Response
 }
 
 /// The epoch for which classic members must join. It is the target epoch, because there is no newer
-/// assignment (Kafka 4.3). Without consumer members, whose heartbeats compute the target, a joining
-/// member does so: then it is the group epoch.
+/// assignment (Kafka 4.3). Without consumer members, whose heartbeats compute the target, the next
+/// join computes it, so the group epoch counts instead.
 fn required_join_epoch(group: &Group) -> Epoch {
     if group.members.values().any(|m| !m.is_classic()) {
         group.target_epoch
@@ -392,8 +393,8 @@ fn heartbeat(
 }
 
 /// The member that is to leave, and whether an administrator removes it. A request without a member
-/// id removes the member with the instance id, whatever its protocol. By its own id only a classic
-/// member can leave.
+/// id removes the member with the instance id, whatever its protocol. Only a classic member can
+/// leave by its member id.
 fn resolve_leaver<'a>(
     draft: &'a Draft,
     group: &GroupId,
@@ -414,14 +415,14 @@ fn resolve_leaver<'a>(
 }
 
 fn leave(draft: &mut Draft, group: &GroupId, leavers: &[Leaver]) -> Result<Response, GroupError> {
-    let (mut results, mut removed_ids, mut consumers, mut any_left) =
-        (Vec::new(), Vec::new(), false, false);
+    let (mut results, mut removed_ids, mut all_classic, mut any_left) =
+        (Vec::new(), Vec::new(), true, false);
     for l in leavers {
         let result = match resolve_leaver(draft, group, l) {
             Ok((id, m, removed)) => {
                 let removal = if removed { Removal::unannounced(m) } else { Removal::stopped(m) };
                 any_left |= !removed;
-                consumers |= remove_member(draft, &id, removal);
+                all_classic &= remove_member(draft, &id, removal);
                 removed_ids.push(id);
                 Ok(())
             }
@@ -437,12 +438,12 @@ fn leave(draft: &mut Draft, group: &GroupId, leavers: &[Leaver]) -> Result<Respo
         } else {
             (HistoryKind::Removed, format!("an administrator removed the static members {names}"))
         };
-        rebalance_after_removal(draft, group, first, consumers, kind, cause, None);
+        rebalance_after_removal(draft, group, first, all_classic, kind, cause, None);
     }
     Ok(Response::Classic(ClassicResponse::Left(results)))
 }
 
-/// A classic member did not `action` within its rebalance timeout: join, or sync.
+/// Removes a classic member that has missed its rebalance timeout. `action` is "join" or "sync".
 pub fn timed_out(draft: &mut Draft, group: &GroupId, member: &MemberId, action: &str) {
     let Some(m) = draft.member(member).filter(|m| m.is_classic()) else { return };
     let timeout_ms = m.rebalance_timeout_ms;

@@ -27,7 +27,7 @@ pub fn join(transition: &mut Transition, ticket: Ticket, join: &JoinGroup) {
     }
     let (first, members_max) = (join.member.as_str().is_empty(), config.members_max);
     if transition.classic().is_none() {
-        // A member with an id was in a group that no longer exists.
+        // If the member has an id, it belonged to a group that no longer exists.
         if !first {
             reset_empty_group(transition);
             return transition.refuse(ticket, ClassicCode::UnknownMemberId, Some(&join.member));
@@ -71,9 +71,9 @@ fn refuse_new_group(transition: &Transition, join: &JoinGroup) -> Option<Classic
         .then_some(ClassicCode::InconsistentGroupProtocol)
 }
 
-/// A member with an id looks for its classic group and finds a consumer group without members. The
-/// group starts again at epoch 1, so that old epochs cannot be confused with new ones. Kafka 4.3
-/// deletes the group here.
+/// Handles a member that returns with its id from a classic group that has since become an empty
+/// consumer group. The group starts again at epoch 1, so that old epochs cannot be confused with
+/// new ones. Kafka 4.3 deletes the group here.
 ///
 /// Offsets, history and fenced incarnations stay. A group with holds is not reset (`safety.md` 13).
 fn reset_empty_group(transition: &mut Transition) {
@@ -147,7 +147,8 @@ fn rejoin_member(transition: &mut Transition, ticket: Ticket, join: &JoinGroup) 
     let returned = transition.volatile.returned.as_ref().filter(|r| r.member == id);
     let has_learned_topics = returned.is_some_and(|r| r.has_learned_topics(c, &join.protocols));
     let phase = c.phase;
-    // These may date from before a conversion, and would remove the member after the next one.
+    // These timers may date from before a conversion, and would remove the member after the next
+    // one.
     transition.cancel(Timer::ExpireMemberJoin { member: id.clone() });
     transition.cancel(Timer::ExpireMemberSync { member: id.clone() });
     match phase {
@@ -155,8 +156,8 @@ fn rejoin_member(transition: &mut Transition, ticket: Ticket, join: &JoinGroup) 
         ClassicPhase::Preparing => update(transition, ticket, join, format!("{id} joined again")),
         // The member may have missed the response.
         ClassicPhase::Completing if same => respond_with_current(transition, ticket, &id),
-        // A repeated join of the assigning member may have a reason that only the member knows,
-        // such as new partitions. So it starts a rebalance.
+        // A repeated join of the assigning member starts a rebalance, because only that member may
+        // know the reason, such as new partitions.
         ClassicPhase::Stable if same && !assigning => respond_with_current(transition, ticket, &id),
         // Its SyncGroup shows whether these topics have new partitions.
         ClassicPhase::Stable if has_learned_topics => respond_with_current(transition, ticket, &id),

@@ -23,7 +23,8 @@ pub fn prepare_or_complete_join(transition: &mut Transition, reason: String) {
     }
 }
 
-/// An administrator asks for a rebalance. A join phase that runs already is the rebalance.
+/// An administrator asks for a rebalance. If a join phase is already running, it counts as that
+/// rebalance.
 pub fn requested(transition: &mut Transition, ticket: Ticket) {
     let Some(c) = transition.classic().filter(|c| !c.members.is_empty()) else {
         let error = GroupError::EmptyGroup { group: transition.group.clone() };
@@ -197,8 +198,8 @@ pub fn session_timed_out(transition: &mut Transition, member: &MemberId, cause: 
         return;
     }
     let Some(m) = transition.classic().and_then(|c| c.members.get(member)) else { return };
-    // A member that waits for a response cannot send heartbeats. But a new member may have given up
-    // without a trace, so its session counts.
+    // A member that waits for a response cannot send heartbeats. A new member's session expires
+    // anyway, because its client may have given up silently.
     let is_waiting = transition.volatile.joining.contains_key(member)
         || transition.volatile.syncing.contains_key(member);
     if is_waiting && !transition.volatile.new_members.contains(member) {

@@ -1,8 +1,8 @@
 //! The assigning member of a stable group has restarted as a static member.
 //!
 //! Only this member looks for new partitions, so it stays the assigning one (KAFKA-13435). A client
-//! before version 9 of JoinGroup cannot be told to skip the assignment. What it sends is not used,
-//! but shows what it knows of the topics.
+//! before version 9 of JoinGroup cannot be told to skip the assignment. The assignment that it
+//! sends is ignored, but shows which partitions it knows of.
 
 use crate::{
     command::classic::SyncGroup,
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, PartialEq)]
 pub struct Returned {
     pub member: MemberId,
-    /// Its last assignment had nothing of a topic. kafka-python joins before it knows its topics,
+    /// Its last assignment omitted a whole topic. kafka-python joins before it knows its topics,
     /// and again when it does.
     lacks_topic: bool,
 }
@@ -51,8 +51,8 @@ impl Returned {
     }
 }
 
-/// Whether a subscribed topic has more partitions than the assignment reaches. False if the members
-/// use a format of their own.
+/// Whether a subscribed topic has partitions beyond the highest one that is assigned. False if the
+/// members use a format of their own.
 pub fn has_new_partitions(classic: &ClassicGroup, metadata: &Metadata) -> bool {
     let subscribed: Option<Vec<_>> =
         classic.members.values().map(|m| subscribed_topics(classic, m)).collect();

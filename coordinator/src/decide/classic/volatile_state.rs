@@ -36,7 +36,7 @@ pub struct VolatileState {
     /// A member joined during the delay of a first join phase, which extends it. As in Kafka, a
     /// join that is too late to extend one delay counts for the next.
     pub extend: bool,
-    /// The number of members that end a first join phase, if it is known.
+    /// The first join phase ends early once this many members have joined, if the number is known.
     pub expected: Option<usize>,
     /// The assigning member has restarted in this generation, and sends assignments of its own.
     pub returned: Option<Returned>,

@@ -28,8 +28,8 @@ pub fn heartbeat(
         if heartbeat.member.as_str().is_empty() { &heartbeat.made_id } else { &heartbeat.member };
     let first_revision = AssignmentRevision(draft.next_token(0));
     if draft.context.continues {
-        // The next steps of a heartbeat that concerns many partitions. The member has had no
-        // response yet, so it still has what it reported.
+        // Continues a heartbeat that concerns too many partitions for one entry. The member has had
+        // no response yet, so its report still holds.
         reconcile::reconcile_consumer(draft, id, heartbeat.owned.as_ref(), false);
         reports::await_report(draft, id, first_revision);
         return respond(draft, group, id, |_| true);
@@ -97,7 +97,7 @@ fn note_report(draft: &mut Draft, id: &MemberId, heartbeat: &ConsumerHeartbeat) 
     });
 }
 
-/// A request with all fields follows a lost response too.
+/// Clients also send all fields after a lost response.
 fn follows_lost_response(heartbeat: &ConsumerHeartbeat) -> bool {
     let subscribes = heartbeat.subscribed_topics.is_some() || heartbeat.subscribed_regex.is_some();
     heartbeat.is_after_loss

@@ -7,8 +7,8 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// The one place that decides whether stalls and postponed moves need attention. None if nothing
-/// is stalled, and no postponement has lasted.
+/// The one place that decides whether stalls and postponed moves need attention. None if nothing is
+/// stalled, and no move has been postponed for long.
 pub fn group_stalls(group: &Group, health: &Health, now: Millis) -> Option<Stalls> {
     let (failing, loading): (Vec<_>, Vec<_>) =
         health.stalls(group).partition(|(_, x)| x.error.is_some());
@@ -44,7 +44,8 @@ fn waiting_moves(group: &Group, id: &MemberId) -> u64 {
     moves.filter(|p| !group.targets(id, p)).count() as u64
 }
 
-/// Everything but the problem. `retries` is the time until each member prepares again.
+/// Describes the group's health, except for its problem. `retries` is the time until each member
+/// prepares again.
 pub fn health_view(
     group: &Group,
     checkup: &Checkup,

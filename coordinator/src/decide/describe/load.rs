@@ -12,7 +12,7 @@ use crate::{
 
 /// The partitions that are listed.
 const LARGEST_MAX: usize = 500;
-/// The hot partitions that are named as problems.
+/// The maximum number of hot partitions that are listed as problems.
 const HOT_MAX: usize = 10;
 
 /// `per_member` is the load that one member should carry.
@@ -84,7 +84,7 @@ fn failing(group: &Group, of: &Measurements) -> Option<LoadProblem> {
     })
 }
 
-/// The members that the partitions need under the highest `max_partitions`.
+/// The number of members that the partitions need if each takes the highest `max_partitions`.
 fn members_with_room(group: &Group, partitions: usize) -> usize {
     let maximum = |m: &Shared<Member>| m.profile.max_partitions.map_or(usize::MAX, |n| n as usize);
     partitions.div_ceil(group.members.values().map(maximum).max().unwrap_or(usize::MAX).max(1))

@@ -152,7 +152,7 @@ fn find_problem(
     is_due.then_some(GroupProblem { text, for_ms })
 }
 
-/// What is wrong with a group that waits for nothing.
+/// A defect of the group that will not go away by waiting.
 fn permanent_defect(group: &Group, image: &Metadata, unowned: u64) -> Option<String> {
     if let Some(topic) = topic_without_records(group, image) {
         return Some(format!(
@@ -219,7 +219,7 @@ fn delay(group: &Group, times: OverviewTimes) -> (String, Option<u64>) {
     } else {
         format!("waiting for {member} to release {partitions}")
     };
-    // The member may have changed last long before the rebalance.
+    // The member's last change may be much older than the rebalance.
     let unchanged = group.history.named.get(member).map(|at| times.wall_ms.saturating_sub(*at));
     (text, rebalancing.into_iter().chain(unchanged).min())
 }

@@ -22,7 +22,7 @@ pub struct Silence {
     pub for_ms: u64,
 }
 
-/// Describes the silent members of a group. None if every member with partitions is heard.
+/// Describes the silent members of a group. None if every member with partitions sends heartbeats.
 pub fn group_silence(group: &Group, timing: &dyn Timing) -> Option<Silence> {
     let mut found: Option<Silence> = None;
     for (member, for_ms) in silent_members(group, timing) {

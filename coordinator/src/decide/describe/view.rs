@@ -98,7 +98,7 @@ impl LeaderTimes {
     fn hold_remaining(&self, member: &MemberId, incarnation: Incarnation) -> u64 {
         self.holds.get(&(member.clone(), incarnation)).copied().unwrap_or(0)
     }
-    /// The longest time until a partition is free that a member is to release.
+    /// The longest time until a partition that a member must release is free.
     fn release_remaining(&self, id: &MemberId, member: &Member, partition: &Partition) -> u64 {
         let remaining = |at| self.revocations.get(&(id.clone(), at)).copied();
         if let Some(taken) = member.taken(partition) {
@@ -106,7 +106,7 @@ impl LeaderTimes {
         }
         let confirmation = member.pending.get(partition).and_then(|x| remaining(x.revoked_at));
         let report = if is_unseen(member, partition) { member.revocation_ms() } else { 0 };
-        // What a member does not confirm is free one session later.
+        // If the member does not confirm the revocation, the partition is free one session later.
         let removal =
             report + confirmation.unwrap_or(member.revocation_ms()) + member.session_enforced_ms;
         if self.silent.contains_key(id) { removal.min(self.session_remaining(id)) } else { removal }
@@ -228,8 +228,8 @@ pub fn group_view(
     }
 }
 
-/// Programs that wait for a drain give up once the group is stable, so it is not while more moves
-/// are expected.
+/// A group does not count as stable while more moves are expected, because programs stop waiting
+/// for a drain once it is stable.
 fn state(group: &Group, times: &LeaderTimes) -> GroupState {
     let is_draining = times.checkup.awaits_start(group)
         && group.members.values().any(|m| m.draining && !m.assigned.is_empty());
@@ -254,7 +254,7 @@ fn health(group: &Group, times: &LeaderTimes, image: &Metadata) -> HealthView {
     }
 }
 
-/// Without keys that were removed since the target was computed.
+/// The member's target, without the keys that were removed since it was computed.
 fn target_of<'a>(group: &'a Group, id: &MemberId) -> impl Iterator<Item = &'a Partition> + use<'a> {
     group
         .target

@@ -17,7 +17,8 @@ pub fn commit(
     offsets: &[CommitOffset],
 ) -> Result<Response, GroupError> {
     let g = group_with_offsets(draft, group)?;
-    // The group forgets a topic with its last subscriber, and an older image cannot tell its id.
+    // The group forgets a topic when its last subscriber leaves, and older metadata may not know
+    // the topic's id.
     let is_forgotten = |p: &Partition| g.holds.contains_key(p) && !g.topics.contains_key(&p.topic);
     if offsets.iter().any(|o| is_forgotten(&o.partition)) {
         require_current_metadata(draft)?;

@@ -177,8 +177,8 @@ fn renew(
     if heartbeat.assignment_revision > member.assignment_revision {
         return Err(revision_ahead(member.assignment_revision));
     }
-    // An earlier epoch of the same incarnation is not a reason to fence it: the response has the
-    // full state, and the assignment revision decides what the heartbeat confirms.
+    // A process is not fenced for sending an earlier epoch: the response has the full state, and
+    // the assignment revision decides what the heartbeat confirms.
     let mut confirmed = reconcile::confirmed_revocations(member, heartbeat);
     confirmed.truncate(draft.context.step_max);
     Ok(confirmed)

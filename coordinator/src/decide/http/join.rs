@@ -84,9 +84,9 @@ fn admit(
     }
 }
 
-/// Releases the holds of a removed process, which confirms with its join that it has stopped. A late
-/// copy of an earlier join confirms nothing, because it was sent before the grants. No process is
-/// thus both a member and the owner of a hold (`safety.md` 12).
+/// Releases the holds of a removed process, which confirms with its join that it has stopped. A
+/// late copy of an earlier join confirms nothing, because it was sent before the grants. So no
+/// process is both a member and the owner of a hold (`safety.md` 12).
 fn acknowledge_removal(
     draft: &mut Draft,
     group: &GroupId,
@@ -110,8 +110,8 @@ fn acknowledge_removal(
 /// Removes the member that holds the instance id: the operator states that its process is dead, or
 /// it is a Kafka member that left temporarily. Its partitions are not in use, so they are free.
 ///
-/// The removal starts no rebalance of its own. Otherwise the group would be decided on without the
-/// member that joins now, and could even be converted to a classic group.
+/// The removal starts no rebalance of its own. Otherwise the next target would leave out the member
+/// that is joining, and the group could even be converted to a classic one.
 fn replace_stopped_instance(
     draft: &mut Draft,
     group: &GroupId,
@@ -303,7 +303,7 @@ fn record_join(
         format!("{} {how}{note}", heartbeat.member),
         Some(&heartbeat.member),
     );
-    // The search through all members is not needed if only the topics of a new member can differ.
+    // Skips the search through all members if only the new member's topics can have changed.
     if !(is_first_by_name && metadata_is_current(draft, group, &new.subscribed)) {
         refresh_metadata(draft, group, Bump::Done);
     }

@@ -27,7 +27,7 @@ pub fn leave(draft: &mut Draft, group: &GroupId, leave: &Leave) -> Result<Respon
     if leave.assignment_revision > member.assignment_revision {
         return Err(revision_ahead(member.assignment_revision));
     }
-    // A static leave has named the newest revision, so an older one frees everything too.
+    // After a static leave the process has stopped, so any revision frees everything.
     let has_stopped = member.epoch == STATIC_LEAVE_EPOCH;
     let (freed, held) = member.grants().partition::<Vec<_>, _>(|(.., granted_at)| {
         has_stopped || *granted_at <= leave.assignment_revision
@@ -66,7 +66,7 @@ fn leave_after_removal(
 }
 
 /// A static member leaves temporarily and keeps its place for one session. The request must name
-/// the member's newest revision: only then is certain that no process uses the partitions.
+/// the member's newest revision: only then is it certain that no process uses the partitions.
 fn leave_static(draft: &mut Draft, leave: &Leave) -> Result<Response, GroupError> {
     let Some(member) = draft.member(&leave.member) else {
         return Err(unknown_member(&leave.member));

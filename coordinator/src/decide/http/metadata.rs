@@ -7,8 +7,8 @@ use crate::{
     types::{history_kind::HistoryKind, ids::*, state::*},
 };
 
-/// The fields of a heartbeat that the member keeps. A new one is also named in
-/// [`Heartbeat::changes_metadata`], and in `has_metadata` of `view.rs`.
+/// The fields of a heartbeat that the member keeps. A new field must also be added to
+/// [`Heartbeat::changes_metadata`], and to `has_metadata` of `view.rs`.
 pub fn stated_metadata(heartbeat: &Heartbeat) -> MetadataUpdate {
     MetadataUpdate {
         subscribed: heartbeat.subscribed_topics.clone(),

@@ -10,7 +10,8 @@ use crate::{
 use std::collections::BTreeMap;
 
 /// Records the reports that name a current preparation, and carries out the moves that waited for
-/// them. A report about an earlier one says nothing: the member may have discarded that state.
+/// them. A report about an earlier preparation is ignored: the member may have discarded that
+/// state.
 pub fn record_prepared(draft: &mut Draft, heartbeat: &Heartbeat) {
     let (Some(g), Some(m)) = (draft.group(), draft.member(&heartbeat.member)) else { return };
     let mut prepared = Vec::new();

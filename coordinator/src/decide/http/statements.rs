@@ -28,7 +28,7 @@ pub fn record_statements(draft: &mut Draft, group: &GroupId, heartbeat: &Heartbe
     let hands_over = heartbeat.hands_over && leaving_ms.is_none() && member.stays();
     let is_new =
         member.statements().is_none() || leaving_ms.is_some() || hands_over || !given_up.is_empty();
-    // A late copy from before the last join says nothing about the partitions since.
+    // A late copy from before the last join says nothing about the partitions granted since.
     if !is_new || heartbeat.assignment_revision < member.joined_at {
         return;
     }
@@ -52,14 +52,15 @@ pub fn record_statements(draft: &mut Draft, group: &GroupId, heartbeat: &Heartbe
     if !given_up.is_empty() {
         give_up(draft, heartbeat, &given_up);
     }
-    // Otherwise changed topics raise the epoch, which a refresh here would prevent.
+    // Without a new target, changed topics must raise the epoch later, and a refresh here would
+    // prevent that.
     if epoch(draft) != before {
         refresh_metadata(draft, group, Bump::Done);
     }
 }
 
-/// The partitions that the heartbeat gives up and whose grants its sender knew. Partitions that are
-/// already revoked count only if work on them continues.
+/// The partitions that the heartbeat gives up, if its sender knew of their grants. Partitions that
+/// are already revoked count only if work on them continues.
 fn newly_given_up(member: &Member, heartbeat: &Heartbeat) -> Vec<Partition> {
     let is_known = |x: &Grant| x.granted_at <= heartbeat.assignment_revision;
     let is_new = |p: &&Partition| match member.pending.get(p) {

@@ -86,7 +86,8 @@ fn notices(group: &Group, member: &Member, heartbeat: &Heartbeat) -> Vec<Notice>
         notices.push(Notice::MetadataIgnored { epoch: member.epoch, revision });
     }
     let unconfirmed = |(p, x): &(&Partition, &Pending)| match &heartbeat.owned {
-        // A member that still uses a partition names it, and confirms later.
+        // A member that still uses a revoked partition lists it in `owned`, and confirms the
+        // revocation later.
         Some(owned) => !owned.contains(*p),
         // A member may omit `owned` until it learns of the revocation.
         None => {

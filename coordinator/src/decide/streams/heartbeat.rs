@@ -65,7 +65,7 @@ pub fn heartbeat(
     follow_session_setting(draft, id, sender.session_ms);
     let mut memory = Memory::load(draft, is_new, was_empty);
     if had.is_none() {
-        // An earlier member with this id may have reported some.
+        // An earlier member with this id may have reported task offsets.
         memory.now.offsets.remove(id);
     }
     memory.update(draft, id, heartbeat);
@@ -182,8 +182,8 @@ fn stated_metadata(heartbeat: &StreamsHeartbeat, before: &MemberMetadata) -> Met
     }
 }
 
-/// Whether the metadata of a member call for a new target. Where a client connects from does not. A
-/// static member that returns may also have another endpoint or timeout.
+/// Whether a change of the member's metadata calls for a new target. A new client address does not.
+/// A static member that returns may also have another endpoint or timeout.
 fn changes_target(before: &MemberMetadata, new: &MemberMetadata, had: Option<&Member>) -> bool {
     let Some(had) = had else { return true };
     let relevant = |m: &MemberMetadata| {

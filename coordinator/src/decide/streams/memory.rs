@@ -1,5 +1,5 @@
 //! What only the leader knows of a streams group: a requested shutdown, the endpoint epoch, and how
-//! far the state of each member's tasks is.
+//! far each member has restored the state of its tasks.
 
 use crate::{
     command::StreamsHeartbeat,

@@ -1,9 +1,9 @@
 //! Steps of a Streams member towards its target.
 //!
 //! Active tasks follow the rules of the consumer protocol: a member gives up what is not in its
-//! target, confirms it with lists of the tasks that it still runs, and only then gets others. For
-//! standby tasks another rule counts: no process has a task twice. So a standby task may be assigned
-//! before the active one has moved.
+//! target, confirms it with lists of the tasks that it still runs, and only then gets others.
+//! Standby tasks follow another rule: no process has a task twice. So a standby task may be
+//! assigned before the active one has moved.
 //!
 //! A task can change its role at one member without a pause. A standby stays one until it becomes
 //! active, and an active task that is revoked becomes a standby at once.

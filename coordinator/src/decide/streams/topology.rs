@@ -112,14 +112,14 @@ pub fn tasks(
     if internal.is_empty() { Ok(tasks) } else { Err(TopicProblem::MissingInternal(internal)) }
 }
 
-/// The number of partitions of each repartition topic: the fixed one, or that of the largest topic
-/// that the subtopology reads which writes to it. Topics in a loop have none.
+/// The number of partitions of each repartition topic: the fixed one, or else that of the largest
+/// input of the subtopology that writes to it. Topics in a loop have none.
 fn repartition_counts(topology: &Topology, existing: &Counts) -> Counts {
     let all = || topology.subtopologies.values();
     let repartition = all().flat_map(|s| &s.repartition_sources);
     let fixed = repartition.filter(|(_, t)| t.partitions != 0);
     let mut counts: Counts = fixed.map(|(name, t)| (name.clone(), t.partitions)).collect();
-    // First only subtopologies whose inputs are all known, so that the largest one counts.
+    // Subtopologies whose inputs are all known come first, so that their largest input counts.
     for needs_all in [true, false] {
         loop {
             let mut found = Counts::new();
@@ -147,8 +147,8 @@ fn repartition_counts(topology: &Topology, existing: &Counts) -> Counts {
     counts
 }
 
-/// Gives the open repartition topics of a copartition group the number of partitions that the others
-/// have.
+/// Gives a copartition group's repartition topics without a fixed size as many partitions as its
+/// other topics have.
 fn copartition(
     topology: &Topology,
     subtopology: &Subtopology,

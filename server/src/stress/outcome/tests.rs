@@ -38,10 +38,11 @@ fn judge_with(
 ) -> Outcome {
     let command = Event { at_ms: 2_000, kind: EventKind::Fault, text: "run <reboot>".into() };
     let lease = Duration::from_secs(50);
-    let findings = Findings { events: vec![command], violations, lease, ..Findings::default() };
+    let observations =
+        Observations { events: vec![command], violations, lease, ..Observations::default() };
     let logs = workers.iter().map(|records| log(records, 60)).collect();
     let offsets = stored.map(|offset| Offsets::from_iter(offset.map(|at| (KEY.to_string(), at))));
-    Outcome::judge(&parse(options), findings, logs, offsets.as_ref(), Vec::new())
+    Outcome::judge(&parse(options), observations, logs, offsets.as_ref(), Vec::new())
 }
 
 fn judge(workers: &[&str]) -> Outcome {

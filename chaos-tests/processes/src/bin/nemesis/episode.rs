@@ -51,7 +51,7 @@ pub struct EpisodeResult {
     pub violations: Vec<String>,
     /// Why the episode is inconclusive.
     #[serde(default)]
-    pub doubts: Vec<String>,
+    pub incomplete: Vec<String>,
 }
 
 /// A linear congruential generator. The faults of an episode depend on its sequence.
@@ -120,7 +120,10 @@ pub fn run_episode(
     e.cluster.assert_nodes_alive();
     e.cluster.stop_workers();
     e.check(&fault_times);
-    if e.result.violations.is_empty() && e.result.fenced.is_empty() && e.result.doubts.is_empty() {
+    if e.result.violations.is_empty()
+        && e.result.fenced.is_empty()
+        && e.result.incomplete.is_empty()
+    {
         e.cluster.delete_files()
     }
     Ok(e.result)
@@ -335,7 +338,7 @@ impl<'a> Episode<'a> {
         e.fenced.extend(report.fenced);
         e.ordered = report.linearizability.calls as u64;
         let undecided = report.linearizability.undecided.iter();
-        e.doubts.extend(undecided.map(|o| format!("linearizability not decided: {o}")));
+        e.incomplete.extend(undecided.map(|o| format!("linearizability not decided: {o}")));
         let acks = report.acks;
         // The window of a kill is 4 s, or shorter if another fault follows. Times that start with
         // the next fault belong to that one.
@@ -353,7 +356,7 @@ impl<'a> Episode<'a> {
         (e.beliefs, e.acknowledged, e.writes) =
             (report.beliefs.len() as u64, acks.len() as u64, sink.writes);
         if report.beliefs.len() < PARTITIONS || report.committed < PARTITIONS / 2 {
-            e.doubts.push("too few grants and commits for a valid test".into());
+            e.incomplete.push("too few grants and commits for a valid test".into());
         }
     }
 }

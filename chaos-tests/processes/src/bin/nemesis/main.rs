@@ -93,7 +93,7 @@ fn main() -> Result<ExitCode> {
     print_figures(&done);
     let mut summary = summarize(&done);
     summary
-        .doubts
+        .incomplete
         .extend((done.len() == resumed).then(|| "no new episode ran; raise --kills".into()));
     println!("{summary}");
     Ok(summary.verdict().exit_code().into())
@@ -189,7 +189,7 @@ fn summarize(done: &[EpisodeResult]) -> Summary {
             let details = locate(&format!("a member lost a partition: {member}"));
             summary.violations.push(InvariantViolation { invariant: "live", details });
         }
-        summary.doubts.extend(episode.doubts.iter().map(|doubt| locate(doubt)));
+        summary.incomplete.extend(episode.incomplete.iter().map(|reason| locate(reason)));
     }
     summary
 }

@@ -17,7 +17,8 @@ import java.util.function.Consumer;
  * Nodes of version 0.2 name no cluster, which is the empty string here, and are accepted.
  *
  * <p>If most addresses were silent, the choice may be wrong, so a member asks again. If most then
- * name another cluster, it uses only those addresses, and so finds its cluster replaced.
+ * name another cluster, it uses only those addresses. It then stops its partitions and joins that
+ * cluster.
  */
 final class Identity {
   private static final Duration RECHECK_INTERVAL = Duration.ofSeconds(2);
