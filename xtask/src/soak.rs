@@ -68,7 +68,7 @@ const PARTS: &[Part] = &[
     Part { name: "copy", what: "1 GiB of state over 20 Mbit/s to a new node", run: copy },
     Part { name: "state", what: "size of state/ after 30 minutes of commits", run: state },
     Part { name: "clients", what: "Kafka clients, also without connections", run: clients },
-    Part { name: "churn", what: "no overlap or stall in 320 Kafka groups", run: churn },
+    Part { name: "churn", what: "no overlap, stall or skip in 530 Kafka groups", run: churn },
     Part {
         name: "lost-node",
         what: "Kafka clients commit while a node stays away",

@@ -14,8 +14,20 @@ REJOIN_S = 40
 def match_client_bug(group: Group, finding: Finding) -> str | None:
     """Returns the name of the rule that covers the finding."""
     read, client = finding.read, group.case.client
+    # If its connection closes during an offset read and its assignment has changed meanwhile, the
+    # client never asks again. It cannot complete its next rebalance, and keeps its partitions.
+    is_stuck = group.case.fault == "reads-cut" and group.awaiting_offsets - group.closed
+    if client == "librdkafka" and is_stuck and finding.kind in ("stall", "overlap"):
+        return "librdkafka-abandoned-read"
     if not read:
         return None
+    if finding.kind != "stray read":
+        # If the client gains a partition during a Metadata request, it fetches from its fallback
+        # offset, without waiting for the committed one.
+        assigned = group.history.assigned_at(read)
+        knows_offset = any(assigned < at < read.at for at in group.positions.successes[read.member])
+        is_early = read.at - assigned < LATE_FETCH_S and not knows_offset
+        return "platformatic-early-fetch" if client == "platformatic-kafka" and is_early else None
     # The client delivers the records of a fetch that started before the revocation. With the
     # consumer protocol, control groups do so too, but their next owner starts too late to collide.
     limit = RETRIED_FETCH_S if group.case.fault.endswith(("restarts", "cuts")) else LATE_FETCH_S

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+import failed_reads
 import migrations
 from group import Group
 from messages import METADATA, OFFSET_FETCH
@@ -117,4 +118,5 @@ FAULTS: dict[str, Callable[[Round], Awaitable[None]]] = {
     "migration": migrations.undisturbed,
     "migration-called-off": migrations.called_off,
     "migration-restarts": migrations.with_restarts,
+    **failed_reads.FAULTS,
 }

@@ -8,9 +8,10 @@ from dataclasses import dataclass
 
 from host import Host
 from judge import Event, Finding, History
-from messages import ORDERS
+from messages import ORDERS, groups_in, partitions_in
+from positions import Positions, Read
 from relay import Relay
-from servers import BATON, KAFKA, PARTITIONS, Servers
+from servers import BATON, COMMITTED, KAFKA, PARTITIONS, Servers
 from wire import Message
 
 # Longer than a 45 s session plus a rebalance, because a fault can swallow a member's leave request.
@@ -30,11 +31,17 @@ class Case:
     number: int
     server: str
     """Where the members connect: to Baton, or to Kafka in a control group."""
+    reset: str = ""
+    """`auto.offset.reset`, if the group starts with a backlog and its positions are checked."""
+
+    @property
+    def title(self) -> str:
+        return f"{self.fault}-{self.reset}" if self.reset else self.fault
 
     @property
     def name(self) -> str:
         # The client comes first, because Baton recognizes aiokafka by its client id.
-        return f"{self.client}-{self.protocol}-{self.fault}-{self.number}-{self.server}"
+        return f"{self.client}-{self.protocol}-{self.title}-{self.number}-{self.server}"
 
 
 class Group:
@@ -43,17 +50,21 @@ class Group:
         # A control group makes the same choices as its twin.
         self.random = random.Random(f"{seed} {case.name.removesuffix(case.server)}")
         self.history = History()
+        self.positions = Positions(COMMITTED)
         self.members: list[str] = []
         self.closed: set[str] = set()
         self.trace: list[tuple[float, str, str]] = []
         self.disconnects: list[tuple[float, str]] = []
+        self.awaiting_offsets: set[str] = set()
+        """Members whose last offset read has no response."""
         self.has_restarted_member = False
         self.stall: Finding | None = None
         self.is_overruled = False
         """Whether Baton has changed one of Kafka's heartbeat responses, as in a migration."""
         self.was_interrupted = False
-        """Whether the fault has hit a migration in progress."""
-        self._topic, self._host, self._servers = topic, host, servers
+        """Whether the fault has hit a migration or an offset read in progress."""
+        self.topic = topic
+        self._host, self._servers = host, servers
         self._joins = 0
         self._kafka_orders: dict[str, list[object]] = {}
         self._coordinators: dict[str, str] = {}
@@ -70,7 +81,11 @@ class Group:
 
     def add_event(self, at: float, member: str, kind: str, words: list[str]) -> None:
         self.trace.append((at, member, " ".join([kind.upper(), *words])))
-        if kind != "error":
+        if kind in ("record", "ignored"):
+            partition, offset = map(int, words)
+            self.positions.reads.append(Read(at, member, partition, offset))
+            self.history.add(Event(at, member, kind, (partition,)))
+        elif kind != "error":
             self.history.add(Event(at, member, kind, tuple(map(int, words))))
         if kind == "closed":
             self.closed.add(member)
@@ -91,6 +106,19 @@ class Group:
         elif response["ErrorCode"] == 0:
             self._coordinators[member] = BATON
 
+    def add_offsets(self, member: str, response: Message) -> None:
+        self.awaiting_offsets.discard(member)
+        [group] = groups_in(response)
+        partitions = partitions_in(group)
+        if any(part.get("ErrorCode") for part in [group, *partitions]):
+            self.positions.failures[member].append(time.monotonic())
+            self.was_interrupted |= bool(self.case.reset)
+        else:
+            self.positions.successes[member].append(time.monotonic())
+        for partition in partitions:
+            fetched = (member, partition["PartitionIndex"], partition["CommittedOffset"])
+            self.positions.fetched.add(fetched)
+
     def coordinators(self) -> set[str | None]:
         return {self._coordinators.get(member) for member in self.members}
 
@@ -100,8 +128,9 @@ class Group:
         if protocol == "mixed":
             protocol = MIXED[self._joins % 2]
         self.note(member, f"START {protocol} at {server}, {assign_ms=}, {revoke_ms=}")
-        where = (self._servers.addresses[server], self.case.name, self._topic)
-        self._host.tell("start", self.client_id(member), protocol, *where, assign_ms, revoke_ms)
+        where = (self._servers.addresses[server], self.case.name, self.topic)
+        settings = (self.case.reset or "earliest", assign_ms, revoke_ms)
+        self._host.tell("start", self.client_id(member), protocol, *where, *settings)
         self.members.append(member)
         return member
 
@@ -149,5 +178,7 @@ class Group:
             await asyncio.sleep(0.1)
 
     def findings(self) -> list[Finding]:
-        overlaps = [*self.history.find_overlaps(time.monotonic()), *self.history.find_stray_reads()]
-        return [*overlaps, self.stall] if self.stall else overlaps
+        found = [*self.history.find_overlaps(time.monotonic()), *self.history.find_stray_reads()]
+        if self.case.reset:
+            found += self.positions.findings()
+        return [*found, self.stall] if self.stall else found

@@ -21,7 +21,7 @@ class Event:
 
 @dataclass(frozen=True)
 class Finding:
-    kind: Literal["overlap", "stray read", "stall"]
+    kind: Literal["overlap", "stray read", "stall", "skip", "restart", "rewind", "spin"]
     text: str
     seconds: float = 0
     """How long an overlap lasts, or how long after its revocation a partition is read."""
@@ -69,6 +69,11 @@ class History:
 
     def owned(self, member: str) -> list[int]:
         return sorted(partition for owner, partition in self._current if owner == member)
+
+    def assigned_at(self, read: Event) -> float:
+        """When the reader last got the partition."""
+        own = (o for o in self._ownerships if o.member == read.member and o.start < read.at)
+        return max((o.start for o in own if o.partition in read.partitions), default=-math.inf)
 
     def find_overlaps(self, now: float) -> Iterable[Finding]:
         for first, second in combinations(sorted(self._ownerships, key=lambda o: o.start), 2):

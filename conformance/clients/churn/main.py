@@ -11,14 +11,14 @@ from pathlib import Path
 from faults import FAULTS
 from group import Case, Group
 from host import Host
-from messages import HEARTBEATS, Decoder, Header, summarize
+from messages import HEARTBEATS, OFFSET_FETCH, Decoder, Header, summarize
 from plan import Setup, plan_rounds
 from relay import member_of
 from report import Report
 from rounds import Round
 from servers import Servers
 
-# The ten rounds of a default run get 29 minutes.
+# The twenty rounds of a default run get 54 minutes.
 TIME_LIMIT_S, TIME_PER_ROUND_S = 240, 150
 
 
@@ -27,21 +27,23 @@ class Run:
         self.report = Report(Path(setup.folder))
         self._setup = setup
         self._decoder = Decoder(setup.jar)
-        self._servers = Servers(setup.kafka_port, setup.node_ports, self._on_message)
+        self._servers = Servers(setup.kafka_port, setup.node_ports, self._on_message, self._decoder)
         self._groups: dict[str, Group] = {}
 
     async def run_rounds(self, rounds: list[list[Case]]) -> None:
         topics = {f"round-{number}": cases for number, cases in enumerate(rounds)}
         await self._servers.start(list(topics))
         for topic, cases in topics.items():
-            print(f"{cases[0].fault}: {len(cases)} groups ...")
+            print(f"{cases[0].title}: {len(cases)} groups ...")
             began = time.monotonic()
             await self._run_round(topic, cases)
-            print(f"{cases[0].fault}: {time.monotonic() - began:.0f} s")
+            print(f"{cases[0].title}: {time.monotonic() - began:.0f} s")
 
     async def _run_round(self, topic: str, cases: list[Case]) -> None:
         """Starts new client processes, so that a stuck member cannot disturb the next round."""
         setup, servers, hosts = self._setup, self._servers, {}
+        if cases[0].reset:
+            await servers.create_backlog(topic, [case.name for case in cases])
         async with AsyncExitStack() as cleanup:
             for client in {case.client for case in cases}:
                 log = Path(setup.folder, f"{client}.log")
@@ -79,6 +81,10 @@ class Run:
         group.note(member, f"{arrow} {server} {message} {summarize(fields)}")
         if direction == "response" and header.key in HEARTBEATS:
             group.add_heartbeat_response(server, member, fields)
+        if direction == "request" and header.key == OFFSET_FETCH:
+            group.awaiting_offsets.add(member)
+        elif header.key == OFFSET_FETCH:
+            group.add_offsets(member, fields)
 
 
 async def run_fault(fault: str, groups: Round) -> None:

@@ -8,6 +8,7 @@ from functools import lru_cache
 import wire
 
 METADATA, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR = 3, 8, 9, 10
+COORDINATOR_LOAD_IN_PROGRESS, NOT_COORDINATOR, UNSTABLE_OFFSET_COMMIT = 14, 16, 88
 HEARTBEATS = {12, 68, 88}
 # The others are JoinGroup, LeaveGroup and SyncGroup.
 DECODED = HEARTBEATS | {11, 13, 14}
@@ -22,6 +23,10 @@ SHOWN = {
     "HeartbeatIntervalMs",
     "TopicPartitions",
     "Partitions",
+    "Groups",
+    "Topics",
+    "PartitionIndex",
+    "CommittedOffset",
 }
 
 
@@ -40,18 +45,35 @@ def split_request(frame: bytes) -> tuple[Header, bytes]:
 
 class Decoder:
     def __init__(self, jar: str) -> None:
-        self._schemas = {(m["apiKey"], m["type"]): m for m in wire.load(jar).values()}
+        self.messages = wire.load(jar)
+        self._schemas = {(m["apiKey"], m["type"]): m for m in self.messages.values()}
         # Most heartbeats repeat the previous one.
         self.decode = lru_cache(maxsize=4096)(self._decode)
 
     def _decode(self, header: Header, direction: str, body: bytes) -> tuple[str, wire.Message]:
         """Returns the name and the fields of a `request` or `response`."""
         schema = self._schemas[header.key, direction]
-        if header.key not in DECODED:
+        if header.key not in DECODED and header.key != OFFSET_FETCH:
             return schema["name"], {}
         codec, source = wire.Codec(schema, header.version), io.BytesIO(body)
         codec.skip_tags(source)
         return schema["name"], codec.read_struct(schema, source)
+
+    def encode_response(self, header: Header, fields: wire.Message) -> bytes:
+        """Returns what follows the correlation id."""
+        schema = self._schemas[header.key, "response"]
+        codec = wire.Codec(schema, header.version)
+        return (b"\0" if codec.flexible else b"") + codec.write_struct(schema, fields)
+
+
+def groups_in(offset_fetch: wire.Message) -> list[wire.Message]:
+    """The groups of an OffsetFetch request or response. Up to version 7, it has only one."""
+    groups: list[wire.Message] = offset_fetch.get("Groups", [offset_fetch])
+    return groups
+
+
+def partitions_in(group: wire.Message) -> list[wire.Message]:
+    return [partition for topic in group["Topics"] for partition in topic["Partitions"]]
 
 
 def summarize(value: object) -> str:

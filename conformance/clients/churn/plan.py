@@ -3,6 +3,7 @@
 import math
 from dataclasses import dataclass, replace
 
+import failed_reads
 from faults import FAULTS
 from group import Case
 from servers import BATON, KAFKA
@@ -35,17 +36,21 @@ def plan_rounds(setup: Setup) -> list[list[Case]]:
     faults = [fault for fault in FAULTS if fault in setup.faults or not setup.faults]
     # Variants that keep partitions during a rebalance come first, and so get the spare groups.
     variants = sorted(setup.variants, key=lambda variant: variant[1] == "classic")
-    count = min(ROUND_GROUPS, 2 * len(variants))
-    if setup.groups:
-        count = math.ceil(setup.groups / len(faults))
-    chosen = [variants[number % len(variants)] for number in range(count)]
     rounds = []
     for fault in faults:
-        cases = [
-            Case(client, protocol, fault, n, BATON) for n, (client, protocol) in enumerate(chosen)
-        ]
-        for first in range(0, count, ROUND_GROUPS):
-            tested = cases[first : first + ROUND_GROUPS]
-            twins = tested[:ROUND_CONTROLS] if setup.control else []
-            rounds.append([replace(case, server=KAFKA) for case in twins] + tested)
+        # These groups are split between the two values of `auto.offset.reset`.
+        resets = ["latest", "earliest"] if fault in failed_reads.FAULTS else [""]
+        count = len(variants) if len(resets) > 1 else min(ROUND_GROUPS, 2 * len(variants))
+        if setup.groups:
+            count = math.ceil(setup.groups / len(faults) / len(resets))
+        chosen = [variants[number % len(variants)] for number in range(count)]
+        for reset in resets:
+            cases = [
+                Case(client, protocol, fault, n, BATON, reset)
+                for n, (client, protocol) in enumerate(chosen)
+            ]
+            for first in range(0, count, ROUND_GROUPS):
+                tested = cases[first : first + ROUND_GROUPS]
+                twins = tested[:ROUND_CONTROLS] if setup.control else []
+                rounds.append([replace(case, server=KAFKA) for case in twins] + tested)
     return rounds

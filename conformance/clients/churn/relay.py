@@ -1,12 +1,24 @@
-"""The network in front of Kafka or Baton. It delays responses and cuts connections."""
+"""The network in front of Kafka or Baton. It delays or changes responses, and cuts connections."""
 
 import asyncio
 import re
 from collections import deque
 from collections.abc import Callable, Iterable
+from copy import deepcopy
+from dataclasses import dataclass
 from functools import partial
 
-from messages import DECODED, HEARTBEATS, TRACED, Header, split_request
+from messages import (
+    DECODED,
+    HEARTBEATS,
+    OFFSET_FETCH,
+    TRACED,
+    Decoder,
+    Header,
+    groups_in,
+    split_request,
+)
+from wire import Message
 
 # The servers advertise this address. Each port leads to the same port at 127.0.0.1.
 HOST = "127.0.0.2"
@@ -18,9 +30,30 @@ def member_of(client_id: str) -> str:
     return found[0] if found else ""
 
 
+@dataclass
+class ReadFault:
+    """What happens to the OffsetFetch requests of a group's members."""
+
+    cuts: bool = False
+    """The connection closes."""
+    port: int | None = None
+    """The server at this port answers."""
+    rewrite: Callable[[Message, Message], None] | None = None
+    """Takes the request, and changes the response."""
+    topic: str = ""
+    hits: int = 0
+
+    def applies_to(self, group: Message) -> bool:
+        """Baton's own requests do not name the topic. From version 10 on, topics have no name."""
+        return any(topic.get("Name", self.topic) == self.topic for topic in group["Topics"] or [])
+
+
 class Relay:
-    def __init__(self, observe: Callable[[Header, str, bytes], None]) -> None:
+    def __init__(self, observe: Callable[[Header, str, bytes], None], decoder: Decoder) -> None:
         self.observe = observe
+        self.decoder = decoder
+        self.read_faults: dict[str, ReadFault] = {}
+        """By the name of the group."""
         self.latencies: dict[str, float] = {}
         """Seconds that every response takes to reach a member."""
         self.slow_apis: dict[int, float] = {}
@@ -99,20 +132,34 @@ class Connection(Endpoint):
         self._loop = asyncio.get_running_loop()
         self.group_request: Header | None = None
         self._pending: dict[bytes, Header] = {}
+        self._responses: dict[bytes, bytes] = {}
+        """Responses that wait for an earlier one from another server."""
+        self._rewrites: dict[bytes, Callable[[Message], None]] = {}
         self._delayed: deque[Callable[[], None]] = deque()
         self._busy_until = 0.0
-        self._server = Endpoint(self._on_response, lambda: self._run_in_order(self.close))
-        self._connecting = asyncio.create_task(self._connect(port))
+        self._servers: dict[int, Endpoint] = {}
+        self._connecting: list[asyncio.Task[None]] = []
+        self._server = self._server_at(port)
         relay.connections.add(self)
+
+    def _server_at(self, port: int) -> Endpoint:
+        if port not in self._servers:
+            self._servers[port] = Endpoint(self._on_response, self._on_server_closed)
+            self._connecting.append(asyncio.create_task(self._connect(port)))
+        return self._servers[port]
+
+    def _on_server_closed(self) -> None:
+        self._run_in_order(self.close)
 
     async def _connect(self, port: int) -> None:
         try:
-            await self._loop.create_connection(lambda: self._server, "127.0.0.1", port)
+            await self._loop.create_connection(lambda: self._servers[port], "127.0.0.1", port)
         except OSError:
             self.close()
 
     def _on_disconnect(self) -> None:
-        self._server.close()
+        for server in self._servers.values():
+            server.close()
         self._relay.connections.remove(self)
         if self.group_request:
             self._relay.observe(self.group_request, "disconnect", b"")
@@ -129,10 +176,37 @@ class Connection(Endpoint):
             return
         if header.key in TRACED:
             self._relay.observe(header, "request", body)
-        self._server.send(frame)
+        if header.key == OFFSET_FETCH:
+            self._send_read(self._relay.decoder.decode(header, "request", body)[1], frame)
+        else:
+            self._server.send(frame)
+
+    def _send_read(self, request: Message, frame: bytes) -> None:
+        group = groups_in(request)[0]
+        fault = self._relay.read_faults.get(group["GroupId"])
+        if not (fault and fault.applies_to(group)):
+            self._server.send(frame)
+            return
+        fault.hits += 1
+        if fault.rewrite:
+            self._rewrites[frame[4:8]] = partial(fault.rewrite, request)
+        if fault.cuts:
+            self.close()
+        else:
+            (self._server_at(fault.port) if fault.port else self._server).send(frame)
 
     def _on_response(self, frame: bytes) -> None:
-        header = self._pending.pop(frame[:4])
+        correlation_id = frame[:4]
+        if rewrite := self._rewrites.pop(correlation_id, None):
+            header, decoder = self._pending[correlation_id], self._relay.decoder
+            response = deepcopy(decoder.decode(header, "response", frame[4:])[1])
+            rewrite(response)
+            frame = correlation_id + decoder.encode_response(header, response)
+        self._responses[correlation_id] = frame
+        while (oldest := next(iter(self._pending), b"")) in self._responses:
+            self._delay(self._pending.pop(oldest), self._responses.pop(oldest))
+
+    def _delay(self, header: Header, frame: bytes) -> None:
         arrival = self._loop.time() + self._relay.latencies.get(self.member, 0)
         self._busy_until = max(self._busy_until, arrival) + self._relay.slow_apis.get(header.key, 0)
         self._run_in_order(partial(self._deliver, header, frame))

@@ -7,6 +7,8 @@ from client_bugs import match_client_bug
 from group import Group
 from servers import BATON, KAFKA
 
+ROWS = ["all", "overlap", "stray read", "stall", "skip", "restart", "rewind", "spin"]
+
 
 class Report:
     def __init__(self, folder: Path) -> None:
@@ -21,6 +23,8 @@ class Report:
             counts[f"{group.case.client}: restarted after a crash"] += 1
         if group.was_interrupted:
             counts[f"{group.case.fault}: hit in progress"] += 1
+        if group.case.reset and group.positions.repeats():
+            counts["repeated uncommitted records"] += 1
         longest = {
             (f.kind, match_client_bug(group, f)): f
             for f in sorted(findings, key=lambda f: f.seconds)
@@ -39,5 +43,5 @@ class Report:
     def print_totals(self) -> None:
         baton, kafka = self._counts[BATON], self._counts[KAFKA]
         print(f"{'groups':50} Baton Kafka")
-        for row in dict.fromkeys(["all", "overlap", "stray read", "stall", *sorted(baton + kafka)]):
+        for row in dict.fromkeys([*ROWS, *sorted(baton + kafka)]):
             print(f"{row:50} {baton[row]:5} {kafka[row]:5}")

@@ -1,5 +1,5 @@
-//! Looks for overlaps and stalls in many groups under faults. `churn/main.py` runs the groups, and
-//! this module installs the clients and runs the servers.
+//! Looks for overlaps, stalls and skipped records in many groups under faults. `churn/main.py` runs
+//! the groups, and this module installs the clients and runs the servers.
 
 use crate::{
     baton::Baton,
@@ -29,7 +29,8 @@ use std::{
 const JVM: &[&str] = &["-Xmx768m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 const PROTOCOLS: [&str; 5] = ["consumer", "classic", "cooperative", "mixed", "streams"];
 
-/// Looks for overlaps and stalls in Kafka groups. The variable BATON selects another binary.
+/// Looks for overlaps, stalls and skipped records in Kafka groups. The variable BATON selects
+/// another binary.
 #[derive(Parser)]
 pub struct Options {
     /// Run only these clients
@@ -42,7 +43,7 @@ pub struct Options {
     /// Run only these faults, which conformance/clients/README.md lists
     #[arg(long, value_delimiter = ',')]
     fault: Vec<String>,
-    /// The number of groups through Baton, over all faults [default: 320 in a full run]
+    /// The number of groups through Baton, over all faults [default: 530 in a full run]
     #[arg(long)]
     groups: Option<NonZeroU32>,
     /// The seed of the groups' random choices [default: the current time]

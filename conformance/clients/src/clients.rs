@@ -244,10 +244,20 @@ const NOTES: &str = "\
   started earlier, although the partition has a new owner. This also happens without Baton, but with
   the consumer protocol Kafka's next owner usually starts later. A short `maxWaitTime` makes it
   rare. With the classic protocol, the client also keeps fetching until it has rejoined.
+- **@platformatic/kafka**, consumer protocol: when an offset fetch has used up its `retries`, the
+  client reports no error. It later reads its new partitions from `fallbackMode`, and so skips or
+  repeats records. This also happens without Baton. The default of 3 lasts only a few seconds, so
+  set `retries` high enough to outlast an outage. The tests use 30.
+- **@platformatic/kafka** starts a partition from `fallbackMode` if it gains the partition during a
+  Metadata request, before it has read the committed offset. This also happens without Baton.
+- **@platformatic/kafka:** if its last commit fails, `close` fails too, and the member stays in its
+  group. Call `close` again.
 - **@platformatic/kafka**, one port per broker: a transactional producer can retry a lost node
   forever, because it does not refresh its coordinator's address. With Kafka alone, the new
   coordinator has an address that the client already knows. Use one port, or add this line:
   `producer.on('client:performWithRetry:retry', () => producer.clearMetadata())`.
+- **aiokafka** takes a refused offset fetch for a missing offset, and applies `auto_offset_reset`.
+  Baton avoids this by adding an error code to each partition.
 - **kafkajs** fetches its previous partitions if its connection closes while it rejoins, and its
   commits fail until the next rebalance. This also happens without Baton. With one port per broker,
   a broker's return to a restarted node can cause it too.
@@ -269,6 +279,10 @@ const NOTES: &str = "\
   rebalance from the next heartbeat.
 - **librdkafka:** if the coordinator refuses an offset fetch, a member waits forever and releases no
   partitions. Baton avoids this by adding an error code to each partition, so the member retries.
+- **librdkafka** does not retry an offset fetch if the connection closes and its assignment has
+  changed meanwhile. It reports `Failed to fetch committed offsets for partitions` with
+  `_TRANSPORT`, hangs in its next rebalance, and can keep reading partitions that have a new owner.
+  This also happens without Baton. Restart the consumer after this error.
 - **librdkafka**, consumer protocol: a member that unsubscribes and subscribes again while it still
   commits a revocation never rejoins. One that closes while it joins may not leave, so its
   partitions wait for its session. Both also happen without Baton.

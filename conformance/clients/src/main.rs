@@ -42,7 +42,7 @@ commit at this interval (librdkafka and Java). --pause-s is the time before each
 
        cargo run -p baton-kafka-clients -- churn [--help]
 
-Looks for overlaps and stalls while members join and leave under faults.
+Looks for overlaps, stalls and skipped records while members join and leave under faults.
 
        cargo run -p baton-kafka-clients -- disconnects [VERSION]
 

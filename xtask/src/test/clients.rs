@@ -31,9 +31,9 @@ const KAFKA_CLIENTS: &str = "conformance/clients";
 const CHURN: &str = "conformance/clients/churn";
 const COMPARISONS: &str = "conformance/clients/comparisons";
 
-/// One case of `cargo xtask soak churn`.
-const SHORT_CHURN: &str = "churn --client librdkafka --protocol consumer --fault slow-offsets \
-                           --groups 6 --seed 1 --no-control";
+/// Two faults of `cargo xtask soak churn`.
+const SHORT_CHURN: &str = "churn --client librdkafka --protocol consumer --groups 12 --seed 1 \
+                           --fault slow-offsets,reads-loading --no-control";
 
 /// The Rust programs that the suites start.
 pub const PROGRAMS: &str = "build --workspace --bin baton --bin baton-kafka-clients \

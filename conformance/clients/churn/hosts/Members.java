@@ -33,7 +33,8 @@ public class Members {
                 continue;
             }
             Member member = new Member(words[1], words[2], words[3], words[4], words[5],
-                    Long.parseLong(words[6]), Long.parseLong(words[7]), new CountDownLatch(1));
+                    words[6], Long.parseLong(words[7]), Long.parseLong(words[8]),
+                    new CountDownLatch(1));
             members.put(member.name, member);
             new Thread(() -> member.run(args[0])).start();
         }
@@ -41,7 +42,7 @@ public class Members {
     }
 
     private record Member(String name, String protocol, String bootstrap, String group,
-            String topic, long assignMs, long revokeMs, CountDownLatch stop)
+            String topic, String reset, long assignMs, long revokeMs, CountDownLatch stop)
             implements ConsumerRebalanceListener {
 
         void run(String client) {
@@ -49,7 +50,7 @@ public class Members {
             config.put("bootstrap.servers", bootstrap);
             config.put("client.id", name);
             config.put("group.protocol", protocol);
-            config.put("auto.offset.reset", "earliest");
+            config.put("auto.offset.reset", reset);
             config.put("enable.metrics.push", "false");
             config.put("metric.reporters", "");
             try {
@@ -75,7 +76,7 @@ public class Members {
                 consumer.subscribe(List.of(topic), this);
                 while (stop.getCount() > 0) {
                     var records = consumer.poll(Duration.ofMillis(200));
-                    records.partitions().forEach(p -> say("record " + p.partition()));
+                    records.forEach(r -> say("record " + r.partition() + " " + r.offset()));
                 }
             }
         }
@@ -132,6 +133,7 @@ public class Members {
         private static final int TYPICAL_TASKS = 3;
         private final Member member;
         private List<TopicPartition> partition = List.of();
+        private ProcessorContext<Void, Void> context;
 
         Task(Member member) {
             this.member = member;
@@ -139,13 +141,15 @@ public class Members {
 
         @Override
         public void init(ProcessorContext<Void, Void> context) {
+            this.context = context;
             partition = List.of(new TopicPartition(member.topic, context.taskId().partition()));
             member.report("assigned", partition, member.assignMs / TYPICAL_TASKS);
         }
 
         @Override
         public void process(Record<String, String> record) {
-            member.report("record", partition, 0);
+            var source = context.recordMetadata().orElseThrow();
+            member.say("record " + source.partition() + " " + source.offset());
         }
 
         @Override

@@ -30,10 +30,14 @@ func (m member) runFranz(running context.Context) error {
 	case "classic":
 		balancer = kgo.RangeBalancer()
 	}
+	start := kgo.NewOffset().AtStart()
+	if m.startsAtEnd {
+		start = kgo.NewOffset().AtEnd()
+	}
 	client, err := kgo.NewClient(
 		kgo.WithContext(ctx), kgo.SeedBrokers(m.bootstrap...), kgo.ClientID(m.name),
 		kgo.ConsumerGroup(m.group), kgo.ConsumeTopics(m.topic), kgo.Balancers(balancer),
-		kgo.DisableClientMetrics(), kgo.BlockRebalanceOnPoll(),
+		kgo.DisableClientMetrics(), kgo.BlockRebalanceOnPoll(), kgo.ConsumeResetOffset(start),
 		kgo.OnPartitionsAssigned(callback(m.assign)),
 		kgo.OnPartitionsRevoked(callback(m.revoke)),
 		kgo.OnPartitionsLost(callback(func(lost []int32) { m.say("lost", lost) })),
@@ -45,7 +49,7 @@ func (m member) runFranz(running context.Context) error {
 	for running.Err() == nil {
 		fetches := client.PollFetches(running)
 		fetches.EachError(func(_ string, _ int32, err error) { m.say("error", err) })
-		fetches.EachRecord(func(r *kgo.Record) { m.say("record", r.Partition) })
+		fetches.EachRecord(func(r *kgo.Record) { m.process(r.Partition, r.Offset) })
 		client.AllowRebalance()
 	}
 	return nil
@@ -55,7 +59,9 @@ func (m member) runSarama(running context.Context) error {
 	config := sarama.NewConfig()
 	config.ClientID = m.name
 	config.Version = sarama.V3_6_0_0
-	config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	if !m.startsAtEnd {
+		config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	}
 	config.Consumer.Group.Session.Timeout = 30 * time.Second
 	group, err := sarama.NewConsumerGroup(m.bootstrap, m.group, config)
 	if err != nil {
@@ -85,7 +91,7 @@ func (h handler) Cleanup(session sarama.ConsumerGroupSession) error {
 
 func (h handler) ConsumeClaim(s sarama.ConsumerGroupSession, c sarama.ConsumerGroupClaim) error {
 	for message := range c.Messages() {
-		h.say("record", message.Partition)
+		h.process(message.Partition, message.Offset)
 		s.MarkMessage(message, "")
 	}
 	return nil
@@ -94,8 +100,13 @@ func (h handler) ConsumeClaim(s sarama.ConsumerGroupSession, c sarama.ConsumerGr
 // runKafkaGo uses a ConsumerGroup, because a Reader does not expose its partitions.
 func (m member) runKafkaGo(running context.Context) error {
 	dialer := &kafka.Dialer{ClientID: m.name, Timeout: 10 * time.Second}
+	start := kafka.FirstOffset
+	if m.startsAtEnd {
+		start = kafka.LastOffset
+	}
 	group, err := kafka.NewConsumerGroup(kafka.ConsumerGroupConfig{
 		ID: m.group, Brokers: m.bootstrap, Dialer: dialer, Topics: []string{m.topic},
+		StartOffset: start,
 	})
 	if err != nil {
 		return err
@@ -110,7 +121,7 @@ func (m member) runKafkaGo(running context.Context) error {
 	return group.Close()
 }
 
-// readKafkaGo reads the assigned partitions until the generation ends.
+// readKafkaGo reads the assigned partitions until the generation ends, and then commits.
 func (m member) readKafkaGo(ctx context.Context, g *kafka.Generation, dialer *kafka.Dialer) {
 	var partitions []int32
 	for _, assigned := range g.Assignments[m.topic] {
@@ -118,22 +129,36 @@ func (m member) readKafkaGo(ctx context.Context, g *kafka.Generation, dialer *ka
 	}
 	m.assign(partitions)
 	var readers sync.WaitGroup
-	for _, partition := range partitions {
+	var positions sync.Map
+	for _, assigned := range g.Assignments[m.topic] {
 		reader := kafka.NewReader(kafka.ReaderConfig{
-			Brokers: m.bootstrap, Dialer: dialer, Topic: m.topic, Partition: int(partition),
+			Brokers: m.bootstrap, Dialer: dialer, Topic: m.topic, Partition: assigned.ID,
 		})
+		if err := reader.SetOffset(assigned.Offset); err != nil {
+			m.say("error", err)
+		}
 		readers.Add(1)
 		go func() {
 			defer reader.Close()
 			defer readers.Done()
 			for ctx.Err() == nil {
 				if message, err := reader.FetchMessage(ctx); err == nil {
-					m.say("record", message.Partition)
+					m.process(int32(message.Partition), message.Offset)
+					positions.Store(message.Partition, message.Offset+1)
 				}
 			}
 		}()
 	}
 	<-ctx.Done()
 	readers.Wait()
+	offsets := map[int]int64{}
+	for partition, offset := range positions.Range {
+		offsets[partition.(int)] = offset.(int64)
+	}
+	if len(offsets) > 0 {
+		if err := g.CommitOffsets(map[string]map[int]int64{m.topic: offsets}); err != nil {
+			m.say("error", err)
+		}
+	}
 	m.revoke(partitions)
 }

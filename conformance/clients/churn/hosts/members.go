@@ -16,6 +16,7 @@ import (
 type member struct {
 	name, protocol, group, topic string
 	bootstrap                    []string
+	startsAtEnd                  bool
 	assignTime, revokeTime       time.Duration
 }
 
@@ -30,6 +31,10 @@ func now() int64 {
 func (m member) say(event string, detail any) {
 	text := strings.Trim(fmt.Sprint(detail), "[]")
 	fmt.Println(now(), m.name, event, strings.ReplaceAll(text, "\n", " "))
+}
+
+func (m member) process(partition int32, offset int64) {
+	m.say("record", []int64{int64(partition), offset})
 }
 
 func (m member) assign(partitions []int32) {
@@ -66,8 +71,8 @@ func main() {
 		}
 		m := member{
 			name: words[1], protocol: words[2], bootstrap: strings.Split(words[3], ","),
-			group: words[4], topic: words[5],
-			assignTime: milliseconds(words[6]), revokeTime: milliseconds(words[7]),
+			group: words[4], topic: words[5], startsAtEnd: words[6] == "latest",
+			assignTime: milliseconds(words[7]), revokeTime: milliseconds(words[8]),
 		}
 		running, stop := context.WithCancel(context.Background())
 		stops[m.name] = stop

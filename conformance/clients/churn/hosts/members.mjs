@@ -13,13 +13,21 @@ class Member {
   #isClosed = false;
   #stopped = Promise.withResolvers();
 
-  constructor(name, protocol, bootstrap, group, topic) {
-    Object.assign(this, { name, protocol, brokers: bootstrap.split(','), group, topic });
+  constructor(name, protocol, bootstrap, group, topic, reset) {
+    Object.assign(this, { name, protocol, brokers: bootstrap.split(','), group, topic, reset });
   }
 
   say(...words) {
+    if (!this.#isClosed) this.#print(...words);
+  }
+
+  process(partition, offset) {
+    this.#print(this.#isClosed ? 'ignored' : 'record', partition, offset);
+  }
+
+  #print(...words) {
     const text = words.join(' ').replaceAll('\n', ' ');
-    if (!this.#isClosed) console.log(`${process.hrtime.bigint()} ${this.name} ${text}`);
+    console.log(`${process.hrtime.bigint()} ${this.name} ${text}`);
   }
 
   own(partitions) {
@@ -82,8 +90,10 @@ async function startKafkajs(member) {
   consumer.on(GROUP_JOIN, ({ payload }) => member.own(payload.memberAssignment[topic] ?? []));
   const started = (async () => {
     await consumer.connect();
-    await consumer.subscribe({ topic, fromBeginning: true });
-    await consumer.run({ eachMessage: async ({ partition }) => member.say('record', partition) });
+    await consumer.subscribe({ topic, fromBeginning: member.reset === 'earliest' });
+    await consumer.run({
+      eachMessage: async ({ partition, message }) => member.process(partition, message.offset),
+    });
   })();
   const crashed = new Promise((resolve) => {
     consumer.on(CRASH, ({ payload }) => resolve(payload.error));
@@ -118,16 +128,17 @@ async function startPlatformatic(member) {
   const started = consumer.consume({
     topics: [member.topic],
     mode: 'committed',
-    fallbackMode: 'earliest',
+    fallbackMode: member.reset,
     autocommit: 5000,
     maxWaitTime: 500,
   });
   const read = async () => {
-    for await (const record of await started) member.say('record', record.partition);
+    for await (const record of await started) member.process(record.partition, record.offset);
   };
   return {
     crashed: read().catch((error) => error),
-    close: () => started.finally(() => consumer.close(true)),
+    // If its last commit fails, `close` fails too, and the client stays in its group.
+    close: () => started.finally(() => consumer.close(true).catch(() => consumer.close(true))),
   };
 }
 

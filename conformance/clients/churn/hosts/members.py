@@ -19,6 +19,7 @@ class Member:
     bootstrap: str
     group: str
     topic: str
+    reset: str
     assign_ms: str
     revoke_ms: str
     stop: threading.Event = field(default_factory=threading.Event, init=False)
@@ -39,13 +40,18 @@ class Member:
         self.report("revoking", partitions, self.revoke_ms)
         self.report("revoked", partitions)
 
+    def process(self, batches: dict[Any, list[Any]]) -> None:
+        for records in batches.values():
+            for record in records:
+                self.say("record", record.partition, record.offset)
+
     def settings(self) -> dict[str, object]:
         """The settings that kafka-python and aiokafka have in common."""
         return {
             "bootstrap_servers": self.bootstrap.split(","),
             "client_id": self.name,
             "group_id": self.group,
-            "auto_offset_reset": "earliest",
+            "auto_offset_reset": self.reset,
             "session_timeout_ms": 30_000,
         }
 
@@ -58,7 +64,7 @@ def run_librdkafka(member: Member) -> None:
         "client.id": member.name,
         "group.id": member.group,
         "group.protocol": "consumer" if member.protocol == "consumer" else "classic",
-        "auto.offset.reset": "earliest",
+        "auto.offset.reset": member.reset,
         "enable.metrics.push": "false",
     }
     if member.protocol == "cooperative":
@@ -80,7 +86,7 @@ def run_librdkafka(member: Member) -> None:
             if error.code() == KafkaError._FATAL:
                 break
         elif record is not None:
-            member.say("record", record.partition())
+            member.say("record", record.partition(), record.offset())
     consumer.close()
 
 
@@ -100,8 +106,7 @@ def run_kafka_python(member: Member) -> None:
     while not member.stop.is_set():
         try:
             # The client loses its assignment if a rebalance outlasts this timeout.
-            for partition in consumer.poll(timeout_ms=60_000):
-                member.say("record", partition.partition)
+            member.process(consumer.poll(timeout_ms=60_000))
         except KafkaError as error:
             member.say("error", repr(error))
     # `close` calls no listener.
@@ -127,8 +132,7 @@ async def run_aiokafka(member: Member) -> None:
     await consumer.start()
     while not member.stop.is_set():
         try:
-            for partition in await consumer.getmany(timeout_ms=500):
-                member.say("record", partition.partition)
+            member.process(await consumer.getmany(timeout_ms=500))
         except KafkaError as error:
             member.say("error", repr(error))
     # `stop` calls no listener.
