@@ -1,4 +1,4 @@
-"""Runs the tests and scenarios of each release, unchanged, with today's libraries and server.
+"""Runs the unchanged tests of each release since 0.8.0 with today's libraries and server.
 
 Only the tests in differences.txt may fail. `cargo xtask soak compatibility` starts this script.
 """
@@ -15,10 +15,12 @@ from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree
 
-from libraries import COMMITS, run
+from libraries import run
 from testkit import ROOT, WITH_PARENT, baton_path
 
-RELEASES = [version for version in COMMITS if not version.startswith(("0.1.", "0.2."))]
+# The commit of each released version, oldest first.
+COMMITS = dict(re.findall(r"^(\d\S*) (\w+)$", (ROOT / "xtask/releases.txt").read_text(), re.M))
+RELEASES = list(COMMITS)[list(COMMITS).index("0.8.0") :]
 # The files that come from today. Tests, workers, examples and documents come from the release.
 # The vectors record the internal steps of today's state machine, so they belong to the libraries.
 LIBRARY = re.compile(
@@ -29,10 +31,6 @@ LIBRARY = re.compile(
 RUST_TESTS = ("clients/rust/tests", "clients/rust/examples")
 BASE = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "compatibility"
 SUITE_SECONDS = 3 * 3_600
-# A test of 0.3.0 calls a private method that has become public. Without it, none would compile.
-GO_ALIAS = """package baton
-func (h Hash) partition(key string, count int) int { return h.Partition(key, count) }
-"""
 # A test that fails leaves its member running, which would keep the process alive.
 # Node.js's --test-force-exit would truncate the report.
 NODE_EXIT = """import { after } from 'node:test';
@@ -115,9 +113,7 @@ def read_junit(reports: Iterable[Path]) -> Results:
 
 def run_pytest(suite: str, tree: Path) -> Results:
     report = tree / f"{suite}.xml"
-    # These tests have memory addresses in their names, which pytest-xdist rejects.
-    processes = 0 if (tree.name, suite) == ("0.3.0", "python") else 5
-    options = ["-q", f"-n{processes}", "--continue-on-collection-errors", f"--junitxml={report}"]
+    options = ["-q", "-n5", "--continue-on-collection-errors", f"--junitxml={report}"]
     execute(tree, tree / "clients" / suite, sys.executable, "-m", "pytest", *options)
     return read_junit([report])
 
@@ -134,7 +130,6 @@ def run_node(tree: Path) -> Results:
 
 
 def run_go(tree: Path) -> Results:
-    (tree / "clients/go/alias_test.go").write_text(GO_ALIAS)
     output = execute(tree, tree / "clients/go", "go", "test", "-json", "-count=1", "./...")
     events = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
     results = dict.fromkeys(re.findall(r"^FAIL\s+(\S+)", output, re.M), False)

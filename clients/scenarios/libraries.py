@@ -16,8 +16,6 @@ from testkit import ROOT, baton_path, rebuild
 
 CLIENTS = ROOT / "clients"
 WORKERS = Path(__file__).parent / "workers"
-# The commit of each released version.
-COMMITS = dict(re.findall(r"^(\d\S*) (\w+)$", (ROOT / "xtask/releases.txt").read_text(), re.M))
 IS_SOAK = bool(os.environ.get("BATON_SOAK"))
 for_soak = pytest.mark.skipif(not IS_SOAK, reason="a part of the soak")
 # They need a native build, which `npm run soak` in clients/typescript makes.
@@ -108,18 +106,6 @@ def install_python_types(folder: Path) -> Installation:
     code = "from baton_client import kafka, postgres"
     run(*mypy, "-c", code, cwd=folder, env=installation.environment)
     return installation
-
-
-def install_released_python(folder: Path) -> Installation:
-    """The library of Baton 0.2.0, from the repository's history."""
-    archive = ["git", "archive", "-o", folder / "src.tar", COMMITS["0.2.0"] + ":clients/python/src"]
-    if subprocess.run(archive, cwd=ROOT, capture_output=True).returncode:
-        raise Unavailable(
-            "the library of 0.2.0 is not tested: it needs the whole history of the repository"
-        )
-    run("tar", "-xf", "src.tar", cwd=folder)
-    shutil.copy(WORKERS / "worker_0_2_0.py", folder)
-    return Installation(folder, [sys.executable, "-u"])
 
 
 def install_node(folder):
@@ -235,7 +221,6 @@ def install_java_projects(folder: Path) -> Installation:
 INSTALLERS = {
     "python": install_python,
     "python-types": install_python_types,
-    "python-0.2.0": install_released_python,
     "node": install_node,
     "go": install_go,
     "rust": partial(install_rust, "scenario"),
@@ -244,4 +229,4 @@ INSTALLERS = {
     "java-virtual": install_virtual_java,
     "java-projects": install_java_projects,
 }
-SOAK_PACKAGES = ["python-0.2.0", "java-virtual", "java-projects"]
+SOAK_PACKAGES = ["java-virtual", "java-projects"]

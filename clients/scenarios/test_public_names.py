@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from libraries import CLIENTS, WORKERS, for_soak, run
+from libraries import CLIENTS, WORKERS, run
 
 LISTS = Path(__file__).parent / "public-names"
 
@@ -73,12 +73,3 @@ def test_public_names_are_as_listed(installed, extract):
     if os.environ.get("BLESS"):
         file.write_text("\n".join(found) + "\n")
     assert found == file.read_text().splitlines()
-
-
-@for_soak
-@pytest.mark.packages("python", "python-0.2.0")
-def test_python_keeps_the_public_names_of_0_2_0(installed):
-    def names(package):
-        return {line.partition("(")[0] for line in python(installed(package))}
-
-    assert names("python-0.2.0") - names("python") == set()

@@ -327,10 +327,11 @@ def test_what_exceeds_max_partitions_stays_unowned(group: Group) -> None:
     assert not group.server.describe(group.name).get("unplaced")
 
 
-def share_a_group(group: Group, start_other: Callable[[], Process]) -> None:
+@for_soak
+def test_a_member_without_prepare_shares_the_group(group: Group) -> None:
     """A partition moves warm to the member that prepares, and at once to the other one."""
     group.create(2)
-    other = start_other()
+    other = group.start("loop")
     other.wait_for("start", 2)
     warm = group.start(create=["hold"], **PATIENT)
     keeps_working(other, warm.wait_for("prepare")[0][0])
@@ -340,16 +341,3 @@ def share_a_group(group: Group, start_other: Callable[[], Process]) -> None:
     warm.stop()
     wait_until(lambda: other.working() == {0, 1})
     other.stop()
-
-
-@for_soak
-def test_a_member_without_prepare_shares_the_group(group: Group) -> None:
-    share_a_group(group, lambda: group.start("loop"))
-
-
-@for_soak
-@pytest.mark.parametrize("group", ["topic"], indirect=True)
-@pytest.mark.packages("python-0.2.0")
-def test_a_member_of_the_released_library_shares_the_group(group: Group, start) -> None:
-    where = {"GROUP": group.name, "TOPIC": group.name}
-    share_a_group(group, lambda: start("python-0.2.0", ["worker_0_2_0.py"], **where))

@@ -1,4 +1,5 @@
-//! `cargo xtask soak compatibility`: the tests of each release, with today's libraries and server.
+//! `cargo xtask soak compatibility`: the tests of each release since 0.8.0, with today's libraries
+//! and server.
 
 use super::runbook::python;
 use crate::{
