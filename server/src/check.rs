@@ -25,7 +25,6 @@ pub fn problems(options: &Options, security: &Security, addresses: &Addresses) -
     problems.dedup();
     problems.extend(certificate(options, security, addresses));
     problems.extend(options.kafka.clients.problem(security));
-    problems.extend(options.kafka.clients.rule_problems());
     let principals = security.authenticator.as_ref().map(|a| a.check());
     problems.extend(principals.and_then(Result::err).map(|e| e.to_string()));
     problems

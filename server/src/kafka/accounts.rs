@@ -51,11 +51,6 @@ impl ClientAccounts {
         Ok(Self { file: file.into(), refuses_others, map })
     }
 
-    /// The rules that may name other accounts than they did in Baton 0.2.
-    pub fn problems(&self) -> Vec<String> {
-        self.map.get().differences_from_0_2().into_iter().map(|why| self.named(&why)).collect()
-    }
-
     /// The passwords that look like a mistake.
     pub fn doubts(&self) -> Vec<String> {
         let map = self.map.get();
@@ -135,11 +130,6 @@ impl AccountMap {
             rules.push(Rule::Default);
         }
         Ok(Self { rules, accounts })
-    }
-
-    fn differences_from_0_2(&self) -> Vec<String> {
-        let accounts: Vec<&str> = self.accounts.keys().map(String::as_str).collect();
-        self.rules.iter().filter_map(|rule| rule.difference_from_0_2(&accounts)).collect()
     }
 
     /// The name that the first matching rule makes of a subject.
@@ -245,24 +235,19 @@ mod tests {
 
     /// The expected names are those of `SslPrincipalMapper` in Kafka 4.4.
     #[test]
-    fn rules_have_the_meaning_of_java_and_changed_ones_are_reported() {
-        for (rule, expected, is_reported) in [
-            ("RULE:^CN=(?<name>[^,]+),.*$/x-${name}/", Some("x-orders"), false),
-            ("RULE:.*/guest/", Some("guestguest"), true),
-            ("RULE:^(?:.*)$/guest/", Some("guest"), false),
-            ("RULE:(.*)/$1/L", Some("cn=orders,ou=läden"), false),
-            ("RULE:CN=(.*?)(,.*)?/x-$1/", Some("x-orders,OU=Läden"), true),
-            ("RULE:CN=(.*?),.*/$1/", Some("orders"), false),
-            ("RULE:CN|CN=.*/x/", Some("x=orders,OU=Läden"), true),
-            (r"RULE:^CN=(\p{Alnum}+),.*$/x-$1/", Some("x-orders"), false),
-            (r"RULE:^CN=[\w-]+,OU=(\w+)$/$1/", None, false),
+    fn rules_have_the_meaning_of_java() {
+        for (rule, expected) in [
+            ("RULE:^CN=(?<name>[^,]+),.*$/x-${name}/", Some("x-orders")),
+            ("RULE:.*/guest/", Some("guestguest")),
+            ("RULE:^(?:.*)$/guest/", Some("guest")),
+            ("RULE:(.*)/$1/L", Some("cn=orders,ou=läden")),
+            ("RULE:CN=(.*?)(,.*)?/x-$1/", Some("x-orders,OU=Läden")),
+            ("RULE:CN=(.*?),.*/$1/", Some("orders")),
+            ("RULE:CN|CN=.*/x/", Some("x=orders,OU=Läden")),
+            (r"RULE:^CN=(\p{Alnum}+),.*$/x-$1/", Some("x-orders")),
+            (r"RULE:^CN=[\w-]+,OU=(\w+)$/$1/", None),
         ] {
             assert_eq!(name(rule, "CN=orders,OU=Läden").as_deref(), expected, "{rule}");
-            let map = AccountMap::parse(&format!("{rule}\nPLAIN:any:password")).expect("valid");
-            assert_eq!(map.differences_from_0_2().len(), usize::from(is_reported), "{rule}");
-        }
-        for file in ["RULE:^CN=(\\w+)$/$1/\nPLAIN:jörg:p", "RULE:^(?<n>.+)$/${n}/\nPLAIN:${n}:p"] {
-            assert_eq!(AccountMap::parse(file).expect("valid").differences_from_0_2().len(), 1);
         }
     }
 

@@ -95,12 +95,6 @@ impl ClientOptions {
         Ok(EntryConfig { domains, accounts: Some(Arc::new(accounts)) })
     }
 
-    /// What is doubtful about the rules of `--kafka-accounts`.
-    pub fn rule_problems(&self) -> Vec<String> {
-        let accounts = self.kafka_accounts.as_ref().map(|file| ClientAccounts::open(file, false));
-        accounts.and_then(Result::ok).map(|accounts| accounts.problems()).unwrap_or_default()
-    }
-
     /// Why clients would refuse the certificate.
     pub fn problem(&self, node: &Security) -> Option<String> {
         let own = self.own_files(node).ok()?;

@@ -33,8 +33,6 @@ pub enum Rule {
 }
 
 pub struct Replacement {
-    /// The pattern as it was written.
-    written: String,
     pattern: Regex,
     /// The rule applies if the pattern matches the whole subject.
     whole: Regex,
@@ -51,28 +49,6 @@ impl Rule {
                 r.whole.is_match(subject).then(|| (r.case)(&r.replace_all(subject)))
             }
         }
-    }
-
-    /// Why Baton 0.2 may have chosen another of these accounts with this rule. It replaced only the
-    /// match of the whole subject, had no `${name}`, and its classes included all of Unicode.
-    pub fn difference_from_0_2(&self, accounts: &[&str]) -> Option<String> {
-        let Rule::Replace(r) = self else { return None };
-        let has_classes = with_ascii_classes(&r.written) != r.written;
-        let why = if r.may_match_a_part() {
-            "every match of its pattern is replaced, and the rest of the subject is kept. To \
-             replace the whole subject once, write the pattern as ^(?:…)$"
-        } else if r.text.contains("${") && accounts.iter().any(|name| name.contains("${")) {
-            "${name} stands for a named group. Write \\$ for a dollar sign"
-        } else if has_classes && accounts.iter().any(|name| !name.is_ascii()) {
-            "\\w, \\d and \\s match only ASCII. Write \\p{L} for any letter, or the class as a range"
-        } else {
-            return None;
-        };
-        let pattern = &r.written;
-        Some(format!(
-            "the rule for {pattern} may map to a different account than in Baton 0.2. As in Kafka, \
-             {why}"
-        ))
     }
 }
 
@@ -92,29 +68,6 @@ impl Replacement {
         }
         out + &subject[copied..]
     }
-
-    /// Whether anything but the whole subject may be replaced. The first match begins at its start,
-    /// because the pattern matches all of it.
-    fn may_match_a_part(&self) -> bool {
-        let reaches_end = ["$", ".*", ".+", ".*)", ".+)"].iter().any(|e| self.written.ends_with(e));
-        let at_end = self.pattern.captures_at("x", 1);
-        let adds_text = at_end.is_some_and(|groups| !expand(&self.text, &groups).is_empty());
-        !reaches_end || adds_text || has_top_level_alternatives(&self.written)
-    }
-}
-
-fn has_top_level_alternatives(pattern: &str) -> bool {
-    let (mut chars, mut depth) = (pattern.chars(), 0);
-    while let Some(c) = chars.next() {
-        match c {
-            '\\' => drop(chars.next()),
-            '(' | '[' => depth += 1,
-            ')' | ']' => depth -= 1,
-            '|' if depth == 0 => return true,
-            _ => {}
-        }
-    }
-    false
 }
 
 fn with_ascii_classes(pattern: &str) -> String {
@@ -168,8 +121,8 @@ fn parse_replacement(rules: &str) -> Result<(Rule, &str), String> {
         Some('U') => (str::to_uppercase, &after[1..]),
         _ => (str::to_owned, after),
     };
-    let (written, text) = (written.into(), text.into());
-    Ok((Rule::Replace(Box::new(Replacement { written, pattern, whole, text, case })), after))
+    let text = text.into();
+    Ok((Rule::Replace(Box::new(Replacement { pattern, whole, text, case })), after))
 }
 
 /// The text before and after the first slash without a backslash before it.
