@@ -1,7 +1,7 @@
 //! The cluster secret, with which nodes authenticate each other.
 //!
 //! The whole file is a secret, without white space at its ends and whatever its bytes. A file that
-//! is a list has one more secret in each line, so that nodes can accept an old and a new one:
+//! is a list has one secret in each line instead, so that nodes can accept an old and a new one:
 //!
 //! ```text
 //! # until all nodes have the new secret
@@ -110,12 +110,7 @@ fn parse(content: &[u8]) -> Option<Vec<Secret>> {
     if whole.len() < BYTES_MIN {
         return None;
     }
-    let mut secrets = list(&decode_text(content)).unwrap_or_default();
-    if !secrets.contains(&whole) {
-        // Nodes of version 0.2 know only the whole file.
-        secrets.insert(secrets.len().min(1), whole);
-    }
-    Some(secrets)
+    Some(list(&decode_text(content)).unwrap_or_else(|| vec![whole]))
 }
 
 fn list(text: &str) -> Option<Vec<Secret>> {
@@ -166,9 +161,9 @@ mod tests {
     }
 
     #[test]
-    fn a_list_has_its_lines_and_the_secret_that_it_was_before() {
+    fn a_list_has_one_secret_in_each_line() {
         for text in [format!("{OLD}\n{NEW}"), format!("\u{feff}# May\r\n{OLD} \r\n\r\n{NEW}")] {
-            assert_eq!(secrets(&text), [OLD, &text, NEW].map(str::as_bytes));
+            assert_eq!(secrets(&text), [OLD, NEW].map(str::as_bytes));
             assert_eq!(ClusterSecret::doubt(text.as_bytes()), None);
         }
         let any = b"\x00\xff any bytes\nat all\n";

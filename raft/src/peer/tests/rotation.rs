@@ -36,12 +36,11 @@ async fn pair(first: &ClusterSecret, second: &ClusterSecret) -> Peers {
     Peers::new(a.own, BTreeMap::from([(2, address)]), Executor::current())
 }
 
-/// A node of version 0.2 has one fixed secret: its whole file.
 #[tokio::test]
 async fn nodes_connect_if_they_share_any_secret() {
     let both = format!("{OLD}\n{NEW}");
     let list = SecretFile::new("list", &both);
-    for (fixed, is_shared) in [(OLD, true), (NEW, true), (&both, true), ("another", false)] {
+    for (fixed, is_shared) in [(OLD, true), (NEW, true), (&both, false), ("another", false)] {
         for (a, b) in [(&list.1, &fixed.into()), (&fixed.into(), &list.1)] {
             let peers = pair(a, b).await;
             assert_eq!(call(&peers, b"x", 10_000).await.is_ok(), is_shared, "{fixed}");
