@@ -93,9 +93,7 @@ impl Inner {
         let request = if draining { PeerRequest::Drain } else { PeerRequest::CancelDrain };
         match forward::exchange(self, node, &request, TIMEOUT).await {
             Ok(PeerResponse::Transferred(result)) => Ok(result),
-            Ok(_) => {
-                Ok(Err(format!("node {node} is running an older version: restart it instead")))
-            }
+            Ok(_) => Err(forward::unexpected_response(node)),
             Err(PeerCallError::NotExecuted(r) | PeerCallError::OutcomeUnknown(r)) => Err(r),
         }
     }
