@@ -32,7 +32,7 @@ async fn read<B: Backend>(node: B, group: String, q: HistoryQuery) -> Result<Pay
     let since = q.since.unwrap_or(0);
     let id = GroupId::from(group.as_str());
     let command = Command::History { since, key: q.key.as_deref().map(Into::into), until: q.until };
-    let (mut records, has_gap) = match request_group(&node, group, command, None).await? {
+    let (records, has_gap) = match request_group(&node, group, command, None).await? {
         Response::History(records) => (records, false),
         Response::TruncatedHistory(records) => (records, true),
         _ => return Err(ApiError::unexpected_response()),
@@ -41,8 +41,6 @@ async fn read<B: Backend>(node: B, group: String, q: HistoryQuery) -> Result<Pay
     let truncated = has_gap
         || records.len() >= Limits::default().history_max
         || records.iter().map(|r| r.count_listed()).sum::<usize>() >= READ_MAX;
-    // A leader of version 0.4 returns the later records too.
-    records.retain(|r| q.until.is_none_or(|until| r.revision <= until));
     let shortened_until = records.iter().rfind(|r| r.is_shortened).map(|r| r.revision);
     // `next` is based on the unfiltered records. Otherwise a client with a filter would get the
     // same records again.

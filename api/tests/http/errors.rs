@@ -313,8 +313,6 @@ async fn invalid_field_is_named_in_a_field_of_the_problem() {
     let problem = pause(r#"{"for_ms":0}"#).await;
     let range = json!({"value": 0, "min": 1, "max": 86_400_000});
     assert_eq!(problem["invalid"], json!({"field": "for_ms", "reason": "why", "range": range}));
-    // The command line of Baton 0.2 splits the detail.
-    assert_eq!(problem["detail"], "for_ms: why");
     let of_group = json!({"field": "group", "reason": "why"});
     assert_eq!(pause(r#"{"for_ms":1}"#).await["invalid"], of_group);
     assert_eq!(pause(r#"{"for_ms":"1"}"#).await["invalid"]["field"], "for_ms");

@@ -29,8 +29,7 @@ macro_rules! codes {
     };
 }
 
-// Name, HTTP status, retriable, title, action. The command line of Baton 0.2 recognizes some actions
-// by their wording, which a test in `tests/wire.rs` pins.
+// Name, HTTP status, retriable, title, action.
 codes! {
     INVALID_JSON 400 false
         "The body is not valid JSON"

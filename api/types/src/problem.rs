@@ -84,7 +84,6 @@ impl Problem {
     /// Creates a problem with the code INVALID_FIELD.
     pub fn invalid_field(field: impl Into<String>, reason: impl Into<String>) -> Problem {
         let invalid = InvalidField { field: field.into(), reason: reason.into(), range: None };
-        // The command line of Baton 0.2 splits the detail at ": ".
         let detail = format!("{}: {}", invalid.field, invalid.reason);
         Problem { invalid: Some(Box::new(invalid)), ..Problem::new(code::INVALID_FIELD, detail) }
     }

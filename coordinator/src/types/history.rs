@@ -44,7 +44,6 @@ pub struct HistoryRecord {
 /// Separates the member from the length of its session in the cause of an expired session.
 ///
 /// The sentence is a stored format, so its wording is fixed: the length is stored nowhere else.
-/// The command line and the dashboard of Baton 0.2 parse it too.
 const SILENT_FOR: &str = " sent no heartbeat for its session of ";
 
 /// The cause of the record for a member whose session has expired.

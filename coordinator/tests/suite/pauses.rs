@@ -174,8 +174,6 @@ fn requests_that_a_pause_excludes_are_refused() {
     for for_ms in [0, 86_400_001] {
         assert_eq!(invalid_field(pause(&mut w, for_ms)).as_deref(), Some("for_ms"));
     }
-    // The command line of Baton 0.2 parses this sentence.
-    assert_eq!(pause(&mut w, 0).unwrap_err().to_string(), "for_ms: 0 is not in 1 to 86400000");
     pause(&mut w, MINUTE).expect("it is paused");
     let remaining_ms = MINUTE;
     let refused = Err(GroupError::RebalancingPaused { remaining_ms });

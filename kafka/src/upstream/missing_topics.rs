@@ -77,8 +77,6 @@ async fn missing_topics(node: &Node, group: &GroupId) -> BTreeSet<TopicName> {
 
 /// Why members get no partitions of topics that exist at the upstream, and the topics that this text
 /// names. `None`: none of them exists, or Baton will follow them soon.
-///
-/// `baton group why` of Baton 0.2 looks for the names of the topics in the text.
 fn explain(
     missing: &BTreeSet<TopicName>,
     upstream: &MetadataResponse,
