@@ -66,7 +66,7 @@ async fn read<B: Backend>(node: B, group: String, q: HistoryQuery) -> Result<Pay
 }
 
 /// Keeps the records that concern one partition, or may do so. That includes the removal of its
-/// owner, which lists no move if the partition is held, or if Baton 0.3 has recorded it.
+/// owner, which lists no move if the partition is held, or if the stored record is from 0.3.
 fn keep_partition(
     records: &mut Vec<HistoryRecord>,
     key: Option<&String>,

@@ -65,8 +65,8 @@ impl Node {
         })
     }
 
-    /// A member may name all their partitions in every heartbeat. Without them, the request
-    /// is cheap to copy, to forward and to keep as a long poll.
+    /// The protocol lets a member name all its partitions in every heartbeat. Without them, the
+    /// request is cheap to copy, to forward and to keep as a long poll.
     fn omit_needless_owned(&self, request: &mut Request) {
         if let Command::Heartbeat(h) = &mut request.command
             && h.owned.as_ref().is_some_and(|owned| owned.len() >= MANY_OWNED)

@@ -128,8 +128,9 @@ impl Principal {
         (self.groups != Groups::All).then_some(Principal { is_limited: true, ..self })
     }
 
-    /// The second meaning of a member's line with [`ONLY`]. Up to Baton 0.4, that text is part of
-    /// the first prefix, and it stays so for those tokens. The token's hash selects the meaning.
+    /// The second meaning of a member's line with [`ONLY`]. In lines that Baton 0.4 or earlier has
+    /// stored, that text is part of the first prefix, and those tokens must keep their access. The
+    /// token's hash selects the meaning.
     fn as_limited_member(&self) -> Option<Principal> {
         let groups = self.groups.to_string().strip_prefix(ONLY)?.parse().ok()?;
         Principal { groups, ..self.clone() }.limit_reads().filter(|p| p.role == Role::Member)
@@ -320,8 +321,8 @@ fn half_hash(bytes: &[u8]) -> u64 {
     u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
 }
 
-/// A version that ignores a token's limit must not recognize the token either: Baton 0.3, and 0.4
-/// for a member. It hashes only text, which cannot start with the byte 0xff.
+/// Principals files store this hash, so any change would lock tokens out. A limited token is hashed
+/// after the byte 0xff, which no text starts with. Its hash thus shows that the token is limited.
 fn token_hash(token: &str, is_limited: bool) -> [u8; 32] {
     let marker: &[u8] = if is_limited { &[0xff] } else { &[] };
     Sha256::new_with_prefix(marker).chain_update(token).finalize().into()

@@ -463,6 +463,6 @@ async fn a_backup_has_the_offsets_of_a_shard_and_the_topics() {
             body.lines().rfind(|line| line.starts_with('{')).unwrap().to_string()
         };
         assert_eq!(last(&format!("{query}count=true")).await, format!("{{\"count\":{count}}}"));
-        assert!(!last(query).await.contains("count"), "`baton backup` 0.2 would copy it");
+        assert!(!last(query).await.contains("count"), "the count is sent only on request");
     }
 }

@@ -94,7 +94,7 @@ pub enum GroupState {
 }
 
 /// The protocol of a group. Kafka Streams groups are `consumer`, and their `protocol_type` is
-/// `streams`: older clients know no other value.
+/// `streams`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]

@@ -24,7 +24,7 @@ pub enum BackupRecord {
     Shard { shard: u16, last_token: u64, group_epoch: i32, session_timeout_ms: u64 },
     /// Committed offsets of one group for one topic.
     Offsets { group: String, topic: String, topic_id: String, offsets: Vec<BackupOffset> },
-    /// Keys of one group. Version 0.2 refuses to restore a file with this record.
+    /// Keys of one group.
     Keys { group: String, keys: Vec<BackupKey> },
     Topic {
         topic: String,
@@ -70,7 +70,6 @@ pub struct BackupKey {
     pub weight: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<BackupOffset>,
-    /// Version 0.3 ignores it, and restores the key as active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspended: Option<BackupSuspension>,
 }
@@ -89,8 +88,7 @@ pub struct BackupSuspension {
 pub struct BackupQuery {
     /// Without it, the response contains the topics and settings.
     pub shard: Option<u16>,
-    /// Ends the response with a [`BackupCount`]. It is optional because `baton backup` 0.2 copies
-    /// every line into its file.
+    /// Ends the response with a [`BackupCount`]. Without it, every line is a record.
     #[serde(default)]
     pub count: bool,
 }

@@ -220,7 +220,7 @@ pub struct HeartbeatResponse {
     pub upcoming: Vec<UpcomingTopic>,
 }
 
-/// A field of [`HeartbeatRequest`] that older servers refuse.
+/// An optional field of [`HeartbeatRequest`]. A member sends it only if `accepts` lists it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RequestField {

@@ -116,8 +116,9 @@ impl Summary {
         names
     }
 
-    /// Why offsets may belong to a topic that is missing rather than deleted. Version 0.2 does not
-    /// notice a truncated list of topics. The list is ordered by name, so only its end is in doubt.
+    /// Why offsets may belong to a topic that is missing rather than deleted. A backup from version
+    /// 0.2 can have a truncated list of topics. The list is ordered by name, so only its end is in
+    /// doubt.
     pub fn doubt(&self) -> Option<String> {
         let last = self.topics.keys().next_back().map(String::as_str);
         let name = self.deleted_topics().into_iter().find(|name| Some(*name) > last)?;

@@ -1,4 +1,4 @@
-//! The options of a member that the state machine does not know. Servers of version 0.2 refuse them.
+//! The options of a member that the state machine does not know.
 
 use baton_api_types::HeartbeatRequest;
 

@@ -72,7 +72,7 @@ pub struct HeartbeatTicket {
     wait_ms: u64,
     /// The value of `MemberStateMachine::news` that it reports.
     news: u64,
-    /// Whether it has fields that older servers refuse, and whether it says that the member leaves.
+    /// Whether it has statements, and whether it says that the member leaves.
     states: bool,
     leaves: bool,
 }
@@ -373,7 +373,7 @@ impl MemberStateMachine {
     fn refused(&mut self, ticket: HeartbeatTicket, problem: Problem, now: Nanos) {
         let retry_after = problem.retry_after_ms;
         match problem.code.as_str() {
-            // An older server. The next heartbeat has only what every server knows.
+            // The node does not know a statement. The protocol says to retry without them.
             code::INVALID_FIELD if ticket.states => {
                 self.statements.stop();
                 self.schedule_retry(now, None);

@@ -1,8 +1,8 @@
 // Which cluster a member belongs to (safety.md 38).
 //
 // An address can lead to another cluster, for example after it was reused. So a member chooses one
-// cluster and names it in every request, and nodes of other clusters refuse these requests. Nodes
-// of version 0.2 name no cluster, and are accepted.
+// cluster and names it in every request, and nodes of other clusters refuse these requests. A node
+// whose cluster is still forming names no cluster, and is accepted.
 //
 // If most addresses were silent, the choice may be wrong, so a member asks again. If most then name
 // another cluster, it uses only those addresses, and so finds its cluster replaced.

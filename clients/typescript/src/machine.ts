@@ -109,7 +109,7 @@ interface Ticket {
   wait: number;
   /** The value of `#news` that it reports. */
   news: number;
-  /** Whether it has fields that older servers refuse, and whether it says that the member leaves. */
+  /** Whether it has statements, and whether it says that the member leaves. */
   states: boolean;
   leaves: boolean;
 }
@@ -496,7 +496,7 @@ export class Machine {
   #refused(ticket: Ticket, problem: Problem, now: number): void {
     const after = problem.retry_after_ms ?? undefined;
     if (problem.code === 'INVALID_FIELD' && ticket.states) {
-      // An older server. The next heartbeat has only what every server knows.
+      // The node does not know a statement. The protocol says to retry without them.
       this.#stopStatements();
       this.#scheduleRetry(now, undefined);
       return;
@@ -659,7 +659,7 @@ export class Machine {
       .sort((a, b) => compare(granted(a), granted(b)));
   }
 
-  /** Fields that older servers refuse. */
+  /** Optional fields, which are sent only if the node lists them in `accepts`. */
   #statements(ticket: Ticket): Record<string, unknown> {
     if (!ticket.states) return {};
     const left = Math.floor(Math.max((this.#worksUntil ?? 0) - ticket.sentAt, 0));

@@ -15,7 +15,8 @@ impl SecureFiles {
     /// Creates the files at the first start.
     pub fn open(data: &Path) -> Result<SecureFiles> {
         let dir = data.join("secure");
-        // Earlier versions wrote `ca.pem` last, and no key of the CA.
+        // A directory that an earlier version created has no `complete` and no key of the CA.
+        // There, `ca.pem` was written last.
         let is_complete = dir.join("complete").exists()
             || dir.join("ca.pem").exists() && !dir.join("ca.key").exists();
         if !is_complete {

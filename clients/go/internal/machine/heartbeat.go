@@ -33,7 +33,7 @@ type ticket struct {
 	sentAt time.Duration
 	waitMs int64
 	news   int
-	// states: it has fields that older servers refuse. leaves: it says that the member leaves.
+	// states: it has statements. leaves: it says that the member leaves.
 	states, leaves bool
 }
 

@@ -126,7 +126,7 @@ func (m *Machine) stopStatements() {
 func (m *Machine) refused(t *ticket, p *Problem, now time.Duration) {
 	switch {
 	case p.Code == "INVALID_FIELD" && t.states:
-		// An older server. The next heartbeat has only what every server knows.
+		// The node does not know a statement. The protocol says to retry without them.
 		m.stopStatements()
 		m.scheduleRetry(now, 0)
 	case p.Code == "FENCED_MEMBER_EPOCH":

@@ -65,7 +65,7 @@ type Request struct {
 	TimeoutMs          int64              `json:"timeout_ms,omitempty"`
 	*Join
 
-	// Servers before 0.3 refuse the following fields.
+	// The following fields are optional, and are left out unless they are set.
 	ObeysTaken  bool     `json:"obeys_taken,omitempty"`
 	HandingOver bool     `json:"handing_over,omitempty"`
 	LeavingMs   *int64   `json:"leaving_ms,omitempty"`

@@ -137,7 +137,7 @@ class Ticket:
     wait_ms: int
     # The value of `Machine._news` that it reports.
     news: int
-    # Whether it has fields that older servers refuse, and whether it says that the member leaves.
+    # Whether it has statements, and whether it says that the member leaves.
     states: bool
     leaves: bool
 
@@ -529,7 +529,7 @@ class Machine:
     def _refused(self, ticket: Ticket, problem: Json, now: int) -> None:
         code, retry_after = problem.get("code"), problem.get("retry_after_ms")
         if code == "INVALID_FIELD" and ticket.states:
-            # An older server. The next heartbeat has only what every server knows.
+            # The node does not know a statement. The protocol says to retry without them.
             self._stop_statements()
             self._schedule_retry(now, None)
         elif code == "FENCED_MEMBER_EPOCH":
@@ -675,7 +675,7 @@ class Machine:
         self._effects.append(Lose(granted, reason, at))
 
     def _statements(self, ticket: Ticket) -> Json:
-        """Fields that older servers refuse."""
+        """Optional fields, which are sent only if the node lists them in `accepts`."""
         fields: Json = {}
         if reports := self._preparations.send_reports():
             fields["prepared"] = reports

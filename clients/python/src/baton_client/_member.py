@@ -167,7 +167,7 @@ class Member:
             )
         if max_partitions is not None:
             _check_count(max_partitions=max_partitions)
-        # Only what was asked for, because older servers refuse these fields.
+        # Only what was asked for, because a node refuses fields that it does not know.
         asked = {
             "keys": keys,
             "singleton": singleton,

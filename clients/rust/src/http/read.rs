@@ -11,7 +11,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use hyper::HeaderMap;
 use std::time::Duration;
 
-/// How current the result of a read is. Nodes before version 0.7 report neither field.
+/// How current the result of a read is.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Freshness {

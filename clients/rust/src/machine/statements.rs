@@ -35,7 +35,7 @@ impl Statements {
     pub fn has_given_up(&self, p: &Partition, token: u64) -> bool {
         self.given_up.get(p).is_some_and(|(given_up, _)| *given_up == token)
     }
-    /// The fields of a heartbeat that older servers refuse.
+    /// The optional fields of a heartbeat, which are sent only if the node lists them in `accepts`.
     pub fn fields(&self, ticket: HeartbeatTicket) -> HeartbeatRequest {
         let give_up = |(p, (_, reason)): (&Partition, &(u64, String))| GiveUp {
             topic: p.topic.clone(),

@@ -296,7 +296,7 @@ async fn another_server_is_not_taken_for_a_node() {
 }
 
 /// An address that leads to the cluster whose id consists of the digit in `cluster`. It logs the
-/// requests that it executes. The digit 0 stands for a node of version 0.2.
+/// requests that it executes. The digit 0 stands for a node that names no cluster.
 async fn address_of(cluster: Arc<Mutex<char>>, log: Log) -> String {
     serve_raw(move |r| {
         let digit = *cluster.lock().unwrap();
@@ -335,7 +335,7 @@ async fn a_client_takes_the_cluster_of_most_addresses_and_only_a_command_never_l
         assert_eq!((http.take_warnings().len(), http.take_warnings().len()), (foreign, 0));
     }
     lead_to("00b");
-    assert_eq!(served_by(&client(nodes.clone())).await, Some('0'), "most nodes run version 0.2");
+    assert_eq!(served_by(&client(nodes.clone())).await, Some('0'), "most nodes name no cluster");
 
     lead_to("aaa");
     let (library, command) = (client(nodes.clone()), client(nodes.clone()).staying());

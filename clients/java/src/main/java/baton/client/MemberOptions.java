@@ -76,7 +76,7 @@ public final class MemberOptions {
       subscribed.add(Partition.KEYS);
     }
     Checks.require(!subscribed.isEmpty(), "call setKeys(true) or setTopics");
-    // Older servers refuse fields that they do not know, so those with their default are left out.
+    // A node refuses fields that it does not know, so fields with their default are left out.
     return Json.object(
         "subscribed_topics", subscribed,
         "rebalance_timeout_ms", rebalanceTimeout.toMillis(),

@@ -14,7 +14,7 @@ import java.util.function.Consumer;
  *
  * <p>An address can lead to another cluster, for example after it was reused. So a client chooses
  * one cluster and names it in every request, and nodes of other clusters refuse these requests.
- * Nodes of version 0.2 name no cluster, which is the empty string here, and are accepted.
+ * A node whose cluster is still forming names no cluster (the empty string here), and is accepted.
  *
  * <p>If most addresses were silent, the choice may be wrong, so a member asks again. If most then
  * name another cluster, it uses only those addresses. It then stops its partitions and joins that

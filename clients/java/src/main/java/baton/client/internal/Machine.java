@@ -31,7 +31,7 @@ public final class Machine {
   private static final int FAILED_POLLS_MAX = 2;
   private static final int LONG_POLL_MIN_MS = 50;
   private static final int FAILURES_BEFORE_LEAVE = 3;
-  /** The fields in which a member speaks about single partitions. Older servers refuse them. */
+  /** The statements about single partitions. They are sent only if `accepts` lists them. */
   private static final List<String> STATEMENTS = List.of("obeys_taken", "leaving_ms", "give_up");
 
   /** {@code join} has the fields that only a join states. */
@@ -259,7 +259,7 @@ public final class Machine {
   private void refused(Ticket t, Json problem, long now) {
     String code = problem.text("code");
     if (code.equals("INVALID_FIELD") && t.states) {
-      // An older server. The next heartbeat has only what every server knows.
+      // The node does not know a statement. The protocol says to retry without them.
       stopStatements();
       scheduleRetry(now, 0);
       return;
