@@ -37,7 +37,6 @@ enum Command {
     /// Offset commits at a real Kafka and through Baton
     Commits(commands::commits::Options),
     /// Baton in front of a Kafka cluster with many topics
-    #[command(alias = "many_topics")]
     ManyTopics(commands::many_topics::Options),
 }
 

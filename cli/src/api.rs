@@ -196,7 +196,6 @@ pub struct Connection {
     #[arg(
         long,
         global = true,
-        alias = "http",
         env = "BATON_SERVERS",
         value_name = "HOST:PORT,...",
         value_delimiter = ',',

@@ -9,8 +9,7 @@ use crate::{
     output::{print, print_error, print_note},
     text::printable,
 };
-use baton_api_types::{BackupCount, BackupRecord, ClusterView, code};
-use serde::de::IgnoredAny;
+use baton_api_types::{BackupCount, BackupRecord, ClusterView};
 use std::path::{Path, PathBuf};
 
 /// The options of `baton backup`.
@@ -100,54 +99,33 @@ fn download(api: &Api, path: &Path) -> Result<Summary, Failure> {
         return Err(Failure::new("the cluster is forming; retry when `baton health` succeeds"));
     };
     let mut file = Writer::create(path, cluster_id)?;
-    let mut are_counted = true;
     for shard in &cluster.shards {
-        are_counted &= download_part(api, Some(shard.shard), &mut file)?.is_counted;
+        download_part(api, Some(shard.shard), &mut file)?;
     }
-    let Part { is_counted, topics } = download_part(api, None, &mut file)?;
-    let has_all_topics = is_counted || api.get_all::<IgnoredAny>("/v1/topics", "")?.len() == topics;
-    let summary = file.finish(has_all_topics)?;
-    if !(are_counted && is_counted) {
-        print_error(
-            "warning: version 0.2 nodes do not count their records, so a response that a proxy has \
-             truncated can go unnoticed",
-        );
-    }
-    Ok(summary)
-}
-
-/// A response that was copied to the file.
-struct Part {
-    /// The node has confirmed the number of records.
-    is_counted: bool,
-    topics: usize,
+    download_part(api, None, &mut file)?;
+    Ok(file.finish()?)
 }
 
 /// Copies the records of a shard, or else the topics and settings.
-fn download_part(api: &Api, shard: Option<u16>, file: &mut Writer) -> Result<Part, Failure> {
-    let (counted, plain) = match shard {
-        Some(n) => (format!("/v1/backup?shard={n}&count=true"), format!("/v1/backup?shard={n}")),
-        None => ("/v1/backup?count=true".into(), "/v1/backup".into()),
+fn download_part(api: &Api, shard: Option<u16>, file: &mut Writer) -> Result<(), Failure> {
+    let path = match shard {
+        Some(n) => format!("/v1/backup?shard={n}&count=true"),
+        None => "/v1/backup?count=true".into(),
     };
-    let (response, is_counted) = match api.download(&counted) {
-        // A node of version 0.2.
-        Err(e) if e.code() == Some(code::INVALID_FIELD) => (api.download(&plain), false),
-        response => (response, true),
-    };
-    let response = response.map_err(|error| suggest_data_directories(error.into()))?;
+    let response = api.download(&path).map_err(|error| suggest_data_directories(error.into()))?;
     let incomplete = || {
         let part = shard.map_or("the topics and settings".into(), |n| format!("shard {n}"));
         Failure::new(format!(
             "the response with {part} is incomplete, so no backup was written; run the command again"
         ))
     };
-    let (mut records, mut topics, mut count) = (0, 0, None);
+    let mut records = 0;
+    let mut count = None;
     api.read_lines(response, &mut |line| {
         if count.is_some() || !line.ends_with(b"\n") {
             return Err(incomplete());
         }
-        if let Ok(record) = serde_json::from_slice::<BackupRecord>(line) {
-            topics += usize::from(matches!(record, BackupRecord::Topic { .. }));
+        if serde_json::from_slice::<BackupRecord>(line).is_ok() {
             records += 1;
             return Ok(file.line(line)?);
         }
@@ -159,7 +137,5 @@ fn download_part(api: &Api, shard: Option<u16>, file: &mut Writer) -> Result<Par
         exit @ Exit::NoQuorum => Failure { exit, ..incomplete() },
         _ => failure,
     })?;
-    // Every shard has at least the record with its counters.
-    let is_whole = if is_counted { count == Some(records) } else { shard.is_none() || records > 0 };
-    if is_whole { Ok(Part { is_counted, topics }) } else { Err(incomplete()) }
+    if count == Some(records) { Ok(()) } else { Err(incomplete()) }
 }

@@ -70,13 +70,10 @@ impl Writer {
         self.out.write_all(line).map_err(|e| cannot("write", &self.path, e))
     }
 
-    /// Completes the backup. `has_all_topics` is that of [`BackupRecord::End`].
-    pub fn finish(mut self, has_all_topics: bool) -> Result<Summary, Error> {
-        self.summary.has_all_topics |= has_all_topics;
-        if let Some(doubt) = self.summary.doubt() {
-            return Err(Error(format!("{doubt}; run the command again later")));
-        }
-        self.record(&BackupRecord::End { checksum: self.checksum, has_all_topics })?;
+    /// Completes the backup. The caller must have written all topics.
+    pub fn finish(mut self) -> Result<Summary, Error> {
+        self.summary.has_all_topics = true;
+        self.record(&BackupRecord::End { checksum: self.checksum, has_all_topics: true })?;
         let failed = |e| cannot("write", &self.path, e);
         self.out.flush().map_err(failed)?;
         if let Some(temporary) = self.temporary {

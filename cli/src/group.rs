@@ -244,11 +244,10 @@ fn read_offsets(
     api: &Api,
     group: &str,
 ) -> Result<(Option<GroupLagView>, Option<OffsetsResponse>), Failure> {
-    match lag::read::<GroupLagView>(api, &path(group, "/lag"))? {
-        Some(view) if view.total.is_some() => Ok((Some(view), None)),
-        Some(_) => Ok((None, Some(api.get(&path(group, "/offsets"))?))),
-        // An older node refuses this request for a Kafka group.
-        None => Ok((None, api.get(&path(group, "/offsets")).ok())),
+    let view: GroupLagView = api.get(&path(group, "/lag"))?;
+    match view.total {
+        Some(_) => Ok((Some(view), None)),
+        None => Ok((None, Some(api.get(&path(group, "/offsets"))?))),
     }
 }
 

@@ -9,7 +9,7 @@ use crate::{
     report::declined,
     text::{printable, suggest},
 };
-use baton_api_types::{GroupLagView, GroupState, GroupView, SettingList};
+use baton_api_types::{GroupState, GroupView, SettingList};
 use baton_client::http::Method;
 use serde_json::{Value, json};
 
@@ -70,7 +70,7 @@ fn question(api: &Api, group: &str, with_keys: bool) -> Result<Option<String>, F
 }
 
 fn has_kafka_offsets(api: &Api, group: &str) -> bool {
-    let view = lag::read::<GroupLagView>(api, &path(group, "/lag")).ok().flatten();
+    let view = lag::read(api, group).ok().flatten();
     view.is_some_and(|v| !v.partitions.is_empty() || v.total.is_some_and(|t| t.problem.is_some()))
 }
 

@@ -5,7 +5,7 @@ use crate::{
     lag,
     output::{count, duration, print, print_error, table},
 };
-use baton_api_types::{GroupSummary, GroupType, Lag, streams::STREAMS};
+use baton_api_types::{GroupSummary, GroupType, Lag, LagList, streams::STREAMS};
 use baton_client::http::escape;
 use serde::Serialize;
 use serde_json::Value;
@@ -95,7 +95,8 @@ impl Listed {
 }
 
 pub fn read_with_lag(api: &Api, filter: &Filter) -> Result<Vec<Listed>, Failure> {
-    let (groups, lags) = (read(api, filter)?, lag::read_all(api)?);
+    let groups = read(api, filter)?;
+    let lags: LagList = api.get("/v1/lag")?;
     for problem in &lags.problems {
         print_error(&format!("warning: the lag of some groups is missing: {problem}"));
     }

@@ -3,8 +3,6 @@
 use crate::api::{Api, Failure};
 use baton_api_types::HistoryResponse;
 
-const RECORDS_MAX: usize = 1_000;
-
 /// Returns all records, with their lists at least from `from_ms` on. `path` ends with a query.
 pub fn read_listed(api: &Api, path: &str, from_ms: u64) -> Result<HistoryResponse, Failure> {
     let mut found: HistoryResponse = api.get_slowly(path)?;
@@ -13,8 +11,6 @@ pub fn read_listed(api: &Api, path: &str, from_ms: u64) -> Result<HistoryRespons
     {
         let mut older: HistoryResponse = api.get_slowly(&format!("{path}&until={until}"))?;
         older.records.extend(found.records.into_iter().filter(|r| r.revision > until));
-        // Below feature level 7, a node cannot tell from a part that the whole is at its limit.
-        older.truncated |= older.records.len() >= RECORDS_MAX;
         found = HistoryResponse { next: found.next, ..older };
     }
     Ok(found)

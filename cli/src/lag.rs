@@ -5,19 +5,15 @@ use crate::{
     output::{duration, table},
     text::printable,
 };
-use baton_api_types::{GroupLagView, Lag, LagList, LagNote, LagReason, PartitionLagView};
-use serde::de::DeserializeOwned;
+use baton_api_types::{GroupLagView, Lag, LagNote, LagReason, PartitionLagView};
+use baton_client::http::escape;
 
-/// None if the node does not have the operation, because it runs an older version.
-pub fn read<T: DeserializeOwned>(api: &Api, path: &str) -> Result<Option<T>, Failure> {
-    match api.get(path) {
+/// None if the group does not exist.
+pub fn read(api: &Api, group: &str) -> Result<Option<GroupLagView>, Failure> {
+    match api.get(&format!("/v1/groups/{}/lag", escape(group))) {
         Err(e) if e.exit == Exit::NotFound => Ok(None),
         result => result.map(Some),
     }
-}
-
-pub fn read_all(api: &Api) -> Result<LagList, Failure> {
-    Ok(read(api, "/v1/lag")?.unwrap_or_default())
 }
 
 /// `12`, or `>=12` if some partitions are unknown.

@@ -17,7 +17,7 @@ const ASSIGNOR: &str = "load";
 /// The moves in a plan that are shown with their figures, apart from those that do not pay yet.
 const MOVES_MAX: usize = 20;
 
-/// None if the group neither uses the assignor `load` nor is set to, or if the node is too old.
+/// None if the group neither uses the assignor `load` nor is set to, or if it no longer exists.
 pub fn read(api: &Api, g: &GroupView) -> Option<GroupLoad> {
     if g.kind != GroupType::Consumer || g.assignor != ASSIGNOR {
         let config: GroupConfig = api.get(&path(&g.group, "/config")).ok()?;

@@ -2,7 +2,7 @@
 
 use crate::{
     api::{Api, Exit, Failure, parse},
-    group_list, key_details, lag,
+    key_details, lag,
     output::{count, key_names, print, table, time},
     question::{confirm, has_terminal, warn},
     report::{declined, done, note},
@@ -10,7 +10,7 @@ use crate::{
 };
 use baton_api_types::{
     CommitOffset, CommitRequest, CommitResponse, CommittedOffset, DeleteOffsetsResponse,
-    GroupLagView, KEYS_TOPIC, OffsetsResponse, TopicView,
+    KEYS_TOPIC, OffsetsResponse, TopicView,
 };
 use baton_client::http::{Method, escape};
 use std::collections::BTreeMap;
@@ -121,8 +121,7 @@ fn delete(
     let reply = api.call(Method::DELETE, &path, None::<&()>);
     let deleted: DeleteOffsetsResponse =
         parse(&reply.map_err(|e| suggest_suspension(api, group, key, e))?)?;
-    let lag = || lag::read::<GroupLagView>(api, &group_list::path(group, "/lag"));
-    if deleted.count == 0 && lag()?.is_some_and(|view| view.total.is_some()) {
+    if deleted.count == 0 && lag::read(api, group)?.is_some_and(|view| view.total.is_some()) {
         return Err(Failure::new(format!(
             "nothing was deleted: Kafka stores the offsets of {group}. Use kafka-consumer-groups \
              --delete-offsets"
@@ -156,7 +155,7 @@ fn list(api: &Api, group: &str, topic: Option<&str>) -> Result<Exit, Failure> {
     if api.json {
         return api.print_json(&path(group, topic));
     }
-    let kafka = lag::read::<GroupLagView>(api, &group_list::path(group, "/lag"))?;
+    let kafka = lag::read(api, group)?;
     if let Some(mut view) = kafka.filter(|view| view.total.is_some()) {
         view.partitions.retain(|p| topic.is_none_or(|topic| topic == p.topic));
         view.notes.retain(|note| view.partitions.iter().any(|p| p.reason == Some(note.reason)));

@@ -30,7 +30,7 @@ const LONG_WAIT_MS: u64 = 60_000;
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
 pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
-    let problem = listed_problem(api, group)?;
+    require_quorum(api, group)?;
     let cluster: ClusterView = api.get("/v1/cluster")?;
     let outside = Outside::of(group, cluster.problems);
     let mut g: GroupView = match api.get(&path(group, "")) {
@@ -50,7 +50,7 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
         blocked::narrow(&mut g, &whole, focus);
         focus.narrow_health(&mut g, keys.first());
     }
-    let verdict = Verdict::of(&whole, subject.as_ref().map(|_| &g), problem, &keys);
+    let verdict = Verdict::of(&whole, subject.as_ref().map(|_| &g), &keys);
     let is_stuck = verdict.needs_attention || !outside.of_group.is_empty();
     let exit = if is_stuck { Exit::Unhealthy } else { Exit::Success };
     let defect = verdict.problem.filter(|_| outside.of_group.is_empty());
@@ -94,20 +94,16 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     Ok(exit)
 }
 
-/// Why the list of groups says that this one needs attention.
-fn listed_problem(api: &Api, group: &str) -> Result<Option<String>, Failure> {
-    // Without a quorum nobody can describe the group, but every node knows why.
+/// Fails if the group's shard has no quorum. No node can describe the group then, but the list of
+/// groups says why.
+fn require_quorum(api: &Api, group: &str) -> Result<(), Failure> {
     let summary = group_list::read(api, &Filter::by_prefix(group))
         .ok()
-        .and_then(|all| all.into_iter().find(|g| g.group == group));
-    let lacks_quorum =
-        summary.as_ref().is_some_and(|g| g.problem_code == Some(GroupProblemCode::NoQuorum));
-    let problem = summary.and_then(|g| g.problem).map(|problem| printable(&problem));
-    if let Some(problem) = problem.as_ref().filter(|_| lacks_quorum) {
-        let message = format!("{problem}. `baton cluster` says which nodes to start");
-        return Err(Failure::with_exit(Exit::NoQuorum, message));
-    }
-    Ok(problem)
+        .and_then(|all| all.into_iter().find(|g| g.group == group))
+        .filter(|g| g.problem_code == Some(GroupProblemCode::NoQuorum));
+    let Some(problem) = summary.and_then(|g| g.problem) else { return Ok(()) };
+    let message = format!("{}. `baton cluster` says which nodes to start", printable(&problem));
+    Err(Failure::with_exit(Exit::NoQuorum, message))
 }
 
 /// The key in focus. Without a focus, all keys if some may be without an owner for long.
@@ -138,19 +134,10 @@ struct Verdict {
 }
 
 impl Verdict {
-    /// `listed` is the problem in the list of groups, the only source before feature level 6.
-    fn of(
-        whole: &GroupView,
-        part: Option<&GroupView>,
-        listed: Option<String>,
-        keys: &[KeyDetails],
-    ) -> Verdict {
+    fn of(whole: &GroupView, part: Option<&GroupView>, keys: &[KeyDetails]) -> Verdict {
         let g = part.unwrap_or(whole);
         let is_settled = whole.state == GroupState::Stable && explain(whole).is_none();
-        let problem = match &whole.health {
-            Some(health) => health.problem.as_deref().map(printable),
-            None => listed.filter(|_| is_settled),
-        };
+        let problem = whole.health.as_ref().and_then(|h| h.problem.as_deref()).map(printable);
         let counts = |g: &GroupView| g.health.as_ref().map_or((0, 0), |h| (h.failing, h.loading));
         let ((failing, loading), all) = (counts(g), counts(whole));
         let is_stalled = problem.is_some() && (failing > 0 || loading > 0 && all.0 == 0);

@@ -39,7 +39,7 @@ pub fn run(options: &BackupOptions) -> Result<ExitCode> {
             missing.join(", ")
         );
     }
-    options.report(&writer.finish(true)?);
+    options.report(&writer.finish()?);
     print_error(
         "warning: the backup may lack the latest writes, which only other nodes had received",
     );

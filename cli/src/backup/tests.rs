@@ -30,7 +30,7 @@ struct Setup {
 }
 
 impl Setup {
-    fn new(name: &str, counts: bool) -> Setup {
+    fn new(name: &str) -> Setup {
         let shards = (0..2).map(|shard| ShardView { shard, ..ShardView::default() }).collect();
         let cluster_id = Some("c".repeat(32));
         let cluster = ClusterView { cluster_id, shards, ..ClusterView::default() };
@@ -38,11 +38,6 @@ impl Setup {
         let served = responses.clone();
         let address = serve(move |path| match path {
             "/v1/cluster" => (200, serde_json::to_string(&cluster).unwrap()),
-            "/v1/topics?" => (200, r#"{"items":[{},{}],"next":null}"#.into()),
-            _ if path.contains("count") && !counts => {
-                let problem = baton_api_types::Problem::new(code::INVALID_FIELD, "count: unknown");
-                (400, serde_json::to_string(&problem).unwrap())
-            }
             _ => {
                 let part = ["shard=0", "shard=1", ""].iter().position(|p| path.contains(p));
                 (200, served.lock().unwrap()[part.unwrap()].clone())
@@ -81,7 +76,7 @@ fn counted(part: &str) -> String {
 
 #[test]
 fn a_response_that_is_cut_at_any_byte_or_lacks_a_record_fails_the_backup() {
-    let setup = Setup::new("cut-response", true);
+    let setup = Setup::new("cut-response");
     let whole = PARTS.map(counted);
     let summary = setup.back_up(whole.clone()).unwrap();
     assert_eq!((summary.topics.len(), summary.groups, summary.last_token), (2, 2, 8));
@@ -109,7 +104,7 @@ fn a_broken_connection_has_the_exit_code_of_an_unreachable_node() {
         }
     });
     let connection = Connection { servers, security: Security::default(), output: Format::Table };
-    let setup = Setup::new("broken-connection", true);
+    let setup = Setup::new("broken-connection");
     let mut file = Writer::create(&setup.file(), "c".repeat(32)).unwrap();
     let failure = download_part(&Api::new(connection).unwrap(), Some(0), &mut file).err().unwrap();
     assert_eq!(failure.exit, Exit::NoQuorum, "{failure}");
@@ -118,7 +113,7 @@ fn a_broken_connection_has_the_exit_code_of_an_unreachable_node() {
 
 #[test]
 fn a_file_is_private_has_only_records_and_is_refused_if_cut_at_any_byte() {
-    let setup = Setup::new("cut-file", true);
+    let setup = Setup::new("cut-file");
     fs::write(setup.folder.join("backup.part"), "of a killed command").unwrap();
     setup.back_up(PARTS.map(counted)).unwrap();
     let mode = std::os::unix::fs::MetadataExt::mode(&setup.file().metadata().unwrap());
@@ -133,26 +128,18 @@ fn a_file_is_private_has_only_records_and_is_refused_if_cut_at_any_byte() {
 }
 
 #[test]
-fn responses_of_0_2_are_checked_as_far_as_they_can_be() {
-    let setup = Setup::new("uncounted", false);
+fn records_that_contradict_each_other_fail_the_backup_unless_a_topic_was_deleted() {
+    let setup = Setup::new("contradictions");
     let with = |part: usize, text: &str| {
-        let mut responses = PARTS.map(String::from);
-        responses[part] = text.into();
+        let mut responses = PARTS.map(counted);
+        responses[part] = counted(text);
         setup.back_up(responses).map_err(|failure| failure.message)
     };
-    assert_eq!(with(0, SHARD_0).unwrap().groups, 2);
-    assert!(with(0, &SHARD_0[..SHARD_0.len() - 9]).unwrap_err().contains("incomplete"));
-    assert!(with(1, "").unwrap_err().contains("incomplete"));
     assert!(with(1, SHARD_0).unwrap_err().contains("has shard 0, not 1"));
     let lines: Vec<&str> = METADATA.split_inclusive('\n').collect();
-    assert!(with(2, "").unwrap_err().contains("topic \"t\""));
-    assert!(with(2, lines[0]).unwrap_err().contains("topic \"u\""));
-    // A later record proves that the topic was deleted.
+    assert_eq!(with(2, lines[0]).unwrap().deleted_topics(), ["u"]);
     assert_eq!(with(2, lines[1]).unwrap().deleted_topics(), ["t"]);
     assert_eq!(with(2, lines[2]).unwrap().deleted_topics(), ["t", "u"]);
-    // So does the list of topics, which has two.
-    let replaced = METADATA.replace("\"u\"", "\"s\"").replace(lines[2], "");
-    assert_eq!(with(2, &replaced).unwrap().deleted_topics(), ["u"]);
     let shrunk = METADATA.replace("\"partitions\":2", "\"partitions\":1");
     assert!(with(2, &shrunk).unwrap_err().contains("fewer partitions"));
 }

@@ -51,11 +51,8 @@ pub fn run(api: &Api, group: &str, name: &str) -> Result<Exit, Failure> {
         change.planned.retain(|m| is_this(&m.key));
         change.keys.retain(|key| key == name);
     }
-    // Older nodes refuse the parameter, and list only the keys with the most load.
-    let loads: Option<GroupLoad> = api
-        .get(&path(group, &format!("/load?key={}", escape(name))))
-        .ok()
-        .or_else(|| load::read(api, &g));
+    let loads: Option<GroupLoad> =
+        api.get(&path(group, &format!("/load?key={}", escape(name)))).ok();
     let owner = g.members.iter().find(|m| Some(&m.member_id) == key.view.member_id.as_ref());
     let offsets: OffsetsResponse =
         api.get(&path(group, &format!("/offsets?key={}", escape(name))))?;

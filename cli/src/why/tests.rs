@@ -90,10 +90,11 @@ fn exit_code_follows_the_code_of_the_problem_and_not_its_text() {
                 "group": "billing", "type": "consumer", "state": "stable", "members": 1,
                 "revision": 1, "problem": problem, "problem_code": code,
             });
+            let health = GroupHealth { problem: Some(problem.into()), ..GroupHealth::default() };
             let body = match path.split('?').next() {
                 Some("/v1/groups") => json!({ "items": [summary] }),
                 Some("/v1/cluster") => json!(ClusterView::default()),
-                Some("/v1/groups/billing") => json!(group(json!({}))),
+                Some("/v1/groups/billing") => json!(group(json!({ "health": health }))),
                 _ => json!({ "records": [], "next": 0 }),
             };
             (200, body.to_string())
@@ -247,7 +248,7 @@ fn a_failing_key_needs_attention_even_in_a_pause_but_its_neighbour_does_not() {
         "Failing: 1 key\n  a $(b) on eve for 12.0 s: no\\n\\u{1b}[2J\n  To stop the retries, run \
          `baton keys suspend billing 'a $(b)'`."
     );
-    let needs_attention = |g: &GroupView| Verdict::of(g, None, None, &[]).needs_attention;
+    let needs_attention = |g: &GroupView| Verdict::of(g, None, &[]).needs_attention;
     assert!(needs_attention(&g));
     assert!(needs_attention(&group(json!({ "health": health, "paused_for_ms": 9 }))));
     assert!(!needs_attention(&group(json!({ "health": idle, "paused_for_ms": 9 }))));
@@ -256,7 +257,7 @@ fn a_failing_key_needs_attention_even_in_a_pause_but_its_neighbour_does_not() {
         let (is_failing, mut part) = (stall.is_some(), g.clone());
         let key = KeyDetails { stall, ..key(name, Some("eve")) };
         Focus { key: Some(name.into()), ..Focus::default() }.narrow_health(&mut part, Some(&key));
-        assert_eq!(Verdict::of(&g, Some(&part), None, &[key]).needs_attention, is_failing);
+        assert_eq!(Verdict::of(&g, Some(&part), &[key]).needs_attention, is_failing);
         assert_eq!(stalls::explain(&part).is_some(), is_failing);
     }
 }
@@ -268,9 +269,9 @@ fn keys_without_an_owner_are_named_unless_they_are_suspended() {
     let keys = [KeyDetails { suspended, ..key("acme", None) }, key("bolt", None)];
     for change in [json!({ "paused_for_ms": 9 }), json!({ "state": "empty", "members": [] })] {
         let g = group(change);
-        let verdict = Verdict::of(&g, None, None, &keys);
+        let verdict = Verdict::of(&g, None, &keys);
         assert!(verdict.needs_attention && verdict.unowned.unwrap().contains("1 key (bolt)"));
-        assert!(!Verdict::of(&g, None, None, &keys[..1]).needs_attention);
+        assert!(!Verdict::of(&g, None, &keys[..1]).needs_attention);
     }
 }
 
