@@ -12,7 +12,8 @@ use axum::{
     http::{header, request::Parts},
 };
 use baton_api_types::{Problem, code};
-use baton_security::{BudgetError, Claim, decode_text, grow_buffer};
+use baton_security::{BudgetError, Claim, grow_buffer};
+use encoding_rs::UTF_8;
 use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
@@ -167,9 +168,11 @@ async fn discard_body(body: &mut Body, mut left: usize) {
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
     // The body may be a file from an editor that writes a byte order mark, or UTF-16.
-    let decoded = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]).then(|| decode_text(bytes));
-    let bytes = decoded.as_ref().map_or(bytes, String::as_bytes);
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed {
+        return Err(not_text(bytes));
+    }
+    let bytes = text.as_bytes();
     // Tracking the path of a field takes a tenth of the time of a heartbeat. Only the second
     // attempt does it, to name the field in the error.
     let mut json = serde_json::Deserializer::from_slice(bytes);
@@ -191,12 +194,19 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
     Ok(value)
 }
 
+fn not_text(body: &[u8]) -> ApiError {
+    let detail = match body {
+        [0x1f, 0x8b, ..] => "the body is compressed; send it without gzip",
+        _ => "the body is not valid text; send it as UTF-8",
+    };
+    ApiError::new(code::INVALID_JSON, detail)
+}
+
 /// Names the usual ways in which a body is not JSON.
 fn not_json(body: &[u8], error: &serde_json::Error) -> ApiError {
     let body = body.trim_ascii();
     let what = match body {
         [] => "is empty, but this operation needs a JSON object".into(),
-        [0x1f, 0x8b, ..] => "is compressed; send it without gzip".into(),
         [b'{', ..] if !body.contains(&b'"') && !error.is_eof() => {
             "is not JSON: names and strings need double quotes, which a shell may have removed"
                 .into()

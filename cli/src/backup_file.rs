@@ -6,6 +6,7 @@ mod summary;
 pub use summary::Summary;
 
 use baton_api_types::{BACKUP_FORMAT, BackupRecord};
+use encoding_rs::{Encoding, UTF_8};
 use std::{
     fs::{self, File},
     io::{self, BufRead, BufReader, BufWriter, Write},
@@ -141,12 +142,12 @@ impl Reader {
     pub fn open_copy(copy: &Path, path: &Path) -> Result<Reader, Error> {
         let mut file = BufReader::new(File::open(copy).map_err(|e| cannot("open", copy, e))?);
         // Byte order marks, from Notepad and from `>` in Windows PowerShell.
-        match file.fill_buf().map_err(|e| cannot("read", copy, e))? {
-            [0xef, 0xbb, 0xbf, ..] => file.consume(3),
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+        match Encoding::for_bom(file.fill_buf().map_err(|e| cannot("read", copy, e))?) {
+            Some((encoding, length)) if encoding == UTF_8 => file.consume(length),
+            Some(_) => {
                 return Err(Error(format!("{} is in UTF-16; convert it to UTF-8", path.display())));
             }
-            _ => {}
+            None => {}
         }
         let mut reader =
             Reader { path: path.into(), file, checksum: 0, line: 0, has_all_topics: false };

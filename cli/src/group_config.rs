@@ -71,20 +71,15 @@ fn setting(name: &str, value: &str) -> Result<u64, String> {
     }
 }
 
-/// Parses `500ms`, `90s`, `30m`, `24h` or `7d` into milliseconds.
+/// Parses a duration such as `500ms`, `90s`, `30m`, `24h` or `7d` into milliseconds.
 pub fn period(text: &str) -> Result<u64, String> {
-    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let ms = match unit.trim_start() {
-        "ms" => 1,
-        "s" | "sec" => 1_000,
-        "m" | "min" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err("expected a whole number with a unit: 90s, 30m, 24h or 7d".into()),
-    };
-    let number: u64 = number.parse().map_err(|_| "expected a number before the unit")?;
-    number.checked_mul(ms).ok_or_else(|| "the period is too long".into())
+    // `humantime` reads `5M` as five months.
+    let duration = humantime::parse_duration(&text.to_lowercase())
+        .map_err(|_| "expected a number with a unit: 90s, 30m, 24h or 7d")?;
+    if duration.subsec_nanos() % 1_000_000 != 0 {
+        return Err("the period must be whole milliseconds".into());
+    }
+    u64::try_from(duration.as_millis()).map_err(|_| "the period is too long".into())
 }
 
 #[cfg(test)]
@@ -93,8 +88,21 @@ mod tests {
 
     #[test]
     fn periods_need_a_number_and_a_unit() {
-        assert_eq!((period("90s"), period("24h")), (Ok(90_000), Ok(86_400_000)));
-        for wrong in ["", "5", "h", "5w", "99999999999999999999d"] {
+        for (text, ms) in [
+            ("500ms", 500),
+            ("90s", 90_000),
+            ("5 sec", 5_000),
+            ("30m", 1_800_000),
+            ("30min", 1_800_000),
+            ("30M", 1_800_000),
+            ("1h30m", 5_400_000),
+            ("24h", 86_400_000),
+            ("7d", 604_800_000),
+        ] {
+            assert_eq!(period(text), Ok(ms), "{text}");
+        }
+        for wrong in ["", "5", "h", "5x", "-5s", "500us", "99999999999999999999d", "999999999999d"]
+        {
             assert!(period(wrong).is_err(), "{wrong}");
         }
     }

@@ -96,7 +96,8 @@ pub enum Command {
     ///
     /// Keys that remain keep their owners, weights and offsets. Blank lines and duplicates are
     /// skipped. The file has one name per line, a psql table, a JSON array of strings or CSV, in
-    /// UTF-8 or UTF-16. In plain lines, spaces, commas and quotes are part of the name.
+    /// UTF-8 or in UTF-16 with a byte order mark. In plain lines, spaces, commas and quotes are
+    /// part of the name.
     Set {
         /// The group id
         group: String,

@@ -328,15 +328,11 @@ fn token_hash(token: &str, is_limited: bool) -> [u8; 32] {
     Sha256::new_with_prefix(marker).chain_update(token).finalize().into()
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
-}
-
 /// A random token of 256 bits.
 pub fn new_token() -> Result<String, getrandom::Error> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes)?;
-    Ok(format!("baton_{}", hex(&bytes)))
+    Ok(format!("baton_{}", hex::encode(bytes)))
 }
 
 /// The line of the principals file for a principal with this token. It contains only the hash.
@@ -347,7 +343,7 @@ pub fn principal_line(principal: &Principal, token: &str) -> String {
 fn format_line(principal: &Principal, credential: &Credential) -> String {
     let Principal { name, role, groups, is_limited } = principal;
     let credential = match credential {
-        Credential::Token(hash) => format!("sha256:{}", hex(hash)),
+        Credential::Token(hash) => format!("sha256:{}", hex::encode(hash)),
         Credential::Certificate => "certificate".into(),
         Credential::Kafka => "kafka".into(),
     };
@@ -415,14 +411,9 @@ fn parse_line(line: &str) -> Result<(Arc<Principal>, Credential), String> {
     Ok((Arc::new(principal), credential))
 }
 
-fn parse_hash(hex: &str) -> Option<[u8; 32]> {
-    if hex.len() != 64 || !hex.is_ascii() {
-        return None;
-    }
+fn parse_hash(digits: &str) -> Option<[u8; 32]> {
     let mut hash = [0; 32];
-    for (i, byte) in hash.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&hex[2 * i..2 * i + 2], 16).ok()?;
-    }
+    hex::decode_to_slice(digits, &mut hash).ok()?;
     Some(hash)
 }
 

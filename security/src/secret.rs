@@ -18,6 +18,7 @@ use crate::{
     text::{content_lines, decode_text},
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
+use encoding_rs::Encoding;
 use std::{collections::BTreeSet, fmt, path::PathBuf, sync::Arc};
 
 const BYTES_MIN: usize = 16;
@@ -85,8 +86,7 @@ impl ClusterSecret {
     /// Why a file with this content may not mean what its author thinks.
     pub fn doubt(content: &[u8]) -> Option<&'static str> {
         let text = decode_text(content);
-        let has_mark =
-            [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"].iter().any(|m| content.starts_with(m));
+        let has_mark = Encoding::for_bom(content).is_some();
         let is_meant = |line: &str| key(line.trim()).is_some() || line.starts_with("# ");
         if list(&text).is_some() {
             None

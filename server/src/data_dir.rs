@@ -73,7 +73,7 @@ impl NodeFile {
 
     /// Writes a new `node.json` with a random directory id.
     fn create(dir: &Path, node_id: u64, wal_segment_bytes: u64, joined: bool) -> Result<NodeFile> {
-        let directory = random_bytes::<16>()?.iter().map(|b| format!("{b:02x}")).collect();
+        let directory = hex::encode(random_bytes::<16>()?);
         let format = FeatureLevel::default().0;
         let node =
             NodeFile { format, node_id, directory, wal_segment_bytes, cluster: None, joined };

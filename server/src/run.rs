@@ -33,7 +33,6 @@ mod tree;
 #[cfg(target_os = "linux")]
 pub use supervisor::run;
 
-use crate::settings;
 use baton_cli::servers;
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use std::{env, ffi::OsString, time::Duration};
@@ -106,10 +105,7 @@ enum StopScope {
 
 /// Requires a unit, because a bare number could mean seconds or milliseconds.
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    let has_unit = text.ends_with(char::is_alphabetic);
-    let ms = settings::number(settings::Unit::Milliseconds, 0..=1_800_000)(text)
-        .ok()
-        .filter(|_| has_unit);
+    let ms = baton_cli::period(text).ok().filter(|ms| *ms <= 1_800_000);
     ms.map(Duration::from_millis).ok_or("expected a duration such as 500ms or 30s, at most 30m")
 }
 

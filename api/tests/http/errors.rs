@@ -317,3 +317,31 @@ async fn invalid_field_is_named_in_a_field_of_the_problem() {
     assert_eq!(pause(r#"{"for_ms":1}"#).await["invalid"], of_group);
     assert_eq!(pause(r#"{"for_ms":"1"}"#).await["invalid"]["field"], "for_ms");
 }
+
+#[tokio::test]
+async fn a_body_may_have_a_byte_order_mark_but_must_be_valid_text() {
+    let at = start(&Fake::default()).await;
+    let post = async |body: &[u8]| {
+        let head = format!(
+            "POST /v1/groups/g/pause HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\
+             content-length: {}\r\n\r\n",
+            body.len()
+        );
+        raw(at, &[head.as_bytes(), body].concat()).await
+    };
+    // The error names the field only if the body was decoded.
+    let text = "\u{feff}{\"for_ms\":\"é\"}\r\n";
+    let utf16 = |unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
+    for body in [text.into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+        assert_eq!(post(&body).await.json()["invalid"]["field"], "for_ms");
+    }
+    for (body, word) in [
+        (&b"{\"for_ms\":\"\xe9\"}"[..], "UTF-8"),
+        (b"\xff\xfe{\0}\0\n", "UTF-8"),
+        (b"\x1f\x8b\x08\0", "gzip"),
+    ] {
+        let reply = post(body).await;
+        reply.problem(code::INVALID_JSON);
+        assert!(reply.body.contains(word), "{}", reply.body);
+    }
+}

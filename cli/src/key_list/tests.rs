@@ -19,6 +19,8 @@ fn what_cannot_be_taken_exactly_is_refused_with_its_line() {
     ] {
         assert!(read(&bytes, "").unwrap_err().starts_with("line 2: "), "{bytes:?}");
     }
+    let unmarked = &utf16("acme\nbolt\n", u16::to_le_bytes)[2..];
+    assert!(read(unmarked, "").unwrap_err().starts_with("line 1: "));
     let too_many: String = (0..=KEYS_MAX).map(|n| format!("{n}\n")).collect();
     assert!(read(too_many.as_bytes(), "").unwrap_err().starts_with("line 100001: "));
 }

@@ -33,6 +33,7 @@ use http_body_util::Full;
 use hyper::{client::conn::http1::SendRequest, header::HeaderValue};
 use identity::Identity;
 use nodes::{AbandonedRequest, Address, NodeSelector};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -306,13 +307,7 @@ impl HttpClient {
 
 /// Percent-encodes a name for use as a path segment or query value.
 pub fn escape(name: &str) -> String {
-    let mut out = String::new();
-    for b in name.bytes() {
-        if b.is_ascii_alphanumeric() || b"-_.~".contains(&b) {
-            out.push(b as char)
-        } else {
-            out.push_str(&format!("%{b:02X}"))
-        }
-    }
-    out
+    const RESERVED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+    utf8_percent_encode(name, RESERVED).to_string()
 }

@@ -240,10 +240,8 @@ impl Router {
 
 /// Quotes a name for a shell command in a message.
 fn quote(name: &str) -> String {
-    if name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
-        return name.into();
-    }
-    format!("'{}'", name.replace('\'', r"'\''"))
+    // No shell word can contain a NUL.
+    shlex::try_quote(name).map_or_else(|_| format!("{name:?}"), String::from)
 }
 
 /// Whether another attempt may reach the owner.

@@ -40,7 +40,7 @@ fn a_limited_token_is_invalid_without_its_limit() {
 
 #[test]
 fn lines_of_earlier_versions_keep_their_access_and_get_a_warning() {
-    let hash = hex(&Sha256::digest("secret"));
+    let hash = hex::encode(Sha256::digest("secret"));
     let others = "bob read a certificate\ncy admin b kafka\ndi member c kafka\ned read * kafka";
     let file = open(&format!("ann admin shop- sha256:{hash}\n{others}"));
     let ann = file.authenticate(Some("secret"), &[]).expect("a valid token");

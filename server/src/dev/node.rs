@@ -36,8 +36,7 @@ pub struct Node {
 fn secret_file(data: &Path) -> Result<PathBuf> {
     let path = data.join("secret");
     if !path.exists() {
-        let secret: String =
-            data_dir::random_bytes::<32>()?.iter().map(|b| format!("{b:02x}")).collect();
+        let secret = hex::encode(data_dir::random_bytes::<32>()?);
         data_dir::write_new(&path, secret.as_bytes(), 0o600)?;
     }
     Ok(path)

@@ -170,9 +170,8 @@ fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
         // A longer value has a length of several bytes, and no rule needs it.
         let length = u8::try_from(value.data.len()).ok().filter(|length| *length < 128)?;
         let tag = u8::try_from(value.header.tag().0).ok()?;
-        let bytes = [tag, length].into_iter().chain(value.data.iter().copied());
-        let hex: String = bytes.map(|byte| format!("{byte:02x}")).collect();
-        return Some(format!("{number}=#{hex}"));
+        let bytes = [&[tag, length], value.data].concat();
+        return Some(format!("{number}=#{}", hex::encode(bytes)));
     };
     let value = text(attribute.attr_value().header.tag().0, attribute.attr_value().data)?;
     let inner = value.trim_matches(' ');

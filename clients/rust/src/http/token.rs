@@ -55,8 +55,7 @@ fn read(path: &Path) -> Result<HeaderValue, Error> {
 }
 
 fn header(token: &str) -> Result<HeaderValue, Error> {
-    // Some editors begin each file with a byte order mark.
-    let token = token.trim_start_matches('\u{feff}').trim();
+    let token = token.trim();
     if token.is_empty() {
         return Err(Error::Invalid("the token is empty".into()));
     }
