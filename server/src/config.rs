@@ -68,16 +68,16 @@ fn add_defaults(command: clap::Command, file: &Values, env: Environment) -> clap
 }
 
 /// The value of an environment variable as a flag would have it. None if it is empty. Environment
-/// files of Docker and of editors add quotes, blanks and other characters.
+/// files of Docker and of editors add quotes and blanks.
 fn from_environment(arg: &Arg, text: String) -> Option<String> {
     let kind = arg.get_value_names().and_then(|names| names.first()).map_or("", |n| n.as_str());
     let text = match kind {
         // `settings::data_directory` decides about its quotes.
-        "DIR" if !settings::tidy(&text).is_empty() => text,
+        "DIR" if !settings::unquoted(&text).is_empty() => text,
         "FILE" => settings::file(&text),
         _ if is_switch(arg) => settings::switch(&text).map_or(text, |on| on.to_string()),
         _ if arg.get_value_delimiter().is_some() => settings::list(&text),
-        _ => settings::tidy(&text),
+        _ => settings::unquoted(&text).into(),
     };
     // For a service named baton-kafka, Kubernetes sets BATON_KAFKA_PORT=tcp://….
     let is_service = arg.get_id().as_str().ends_with("_port") && text.starts_with("tcp://");
@@ -118,9 +118,7 @@ fn read(path: &Path) -> Result<Values> {
 }
 
 fn parse(text: &str) -> Result<Values, Vec<String>> {
-    // Text from a web page has spaces that do not break.
-    let parsed = text.parse().or_else(|e| text.replace('\u{a0}', " ").parse().map_err(|_| e));
-    let table: toml::Table = parsed.map_err(|e: toml::de::Error| {
+    let table: toml::Table = text.parse().map_err(|e: toml::de::Error| {
         let line = e.span().map_or(0, |s| text[..s.start].matches('\n').count());
         let hint = text.lines().nth(line).map_or("", hint);
         vec![format!("line {}: {}{hint}", line + 1, e.message())]
@@ -396,7 +394,7 @@ mod tests {
                 ("BATON_SECRET_FILE", " "),
                 ("BATON_PRINCIPALS", "'/etc/baton/principals'"),
                 ("BATON_INSECURE", "Yes"),
-                ("BATON_UPSTREAM", "a:1; b:2"),
+                ("BATON_UPSTREAM", "a:1, b:2"),
                 ("BATON_GROUP_INITIAL_REBALANCE_DELAY_MS", "5s"),
                 ("BATON_LOG_FORMAT", "JSON"),
             ],
@@ -419,8 +417,7 @@ mod tests {
     fn a_file_is_understood_as_people_write_it() {
         let peers = "1=a:1,2=b:2";
         for text in [
-            "peers = \"1=a:1;2=b:2\"",
-            "peers\u{a0}= \"1=a:1,2=b:2\"",
+            "peers = \"1=a:1, 2=b:2\"",
             "peers = [\"1=a:1\", \"2=b:2\"]",
             "peers = {1 = \"a:1\", 2 = \"b:2\"}",
             "[peers]\n1 = \"a:1\"\n2 = \"b:2\"",

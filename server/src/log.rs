@@ -5,7 +5,7 @@
 
 mod queue;
 
-use crate::{serve::LogFormat, settings::tidy};
+use crate::{serve::LogFormat, settings::unquoted};
 use anyhow::Result;
 use baton_cli::text::{printable, printable_json, printable_lines};
 use queue::Queue;
@@ -103,7 +103,7 @@ pub fn filter(text: &str) -> Result<EnvFilter, String> {
 }
 
 fn directives(text: &str) -> Result<String, String> {
-    let text = tidy(text);
+    let text = unquoted(text);
     let given = text.split([',', ';']).map(str::trim).filter(|d| !d.is_empty());
     let mut directives = given.map(directive).collect::<Result<Vec<_>, _>>()?;
     if directives.is_empty() {

@@ -159,7 +159,7 @@ fn tidy_environment() {
         let Ok(text) = std::env::var(name) else { continue };
         let tidied = match name {
             "BATON_SERVERS" => settings::list(&text),
-            "BATON_TOKEN" | "BATON_CLUSTER" => settings::tidy(&text),
+            "BATON_TOKEN" | "BATON_CLUSTER" => settings::unquoted(&text).into(),
             _ => settings::file(&text),
         };
         // SAFETY: this process has no other thread yet.

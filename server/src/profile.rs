@@ -14,7 +14,7 @@ const NAME_MAX: usize = 64;
 
 /// Parses the value of `--cluster-name` or `--zone`.
 pub fn short_name(text: &str) -> Result<String, String> {
-    let name = settings::tidy(text);
+    let name = settings::unquoted(text).to_string();
     let is_valid =
         (1..=NAME_MAX).contains(&name.chars().count()) && baton_cli::text::printable(&name) == name;
     is_valid.then_some(name).ok_or(format!("expected 1 to {NAME_MAX} printable characters"))

@@ -150,7 +150,7 @@ pub fn help() -> String {
 }
 
 fn policy(text: &str) -> Result<MigrationPolicy, String> {
-    settings::tidy(text).to_lowercase().parse()
+    settings::unquoted(text).to_lowercase().parse()
 }
 
 /// Limit for the transfer of leaderships. With the other steps a stop takes less than 10 s.

@@ -1,5 +1,4 @@
-//! Values of settings as people write them: with quotes, units and separators of other programs, and
-//! with the characters that spreadsheets, editors and input methods add.
+//! Values of settings, which can have units, and stray quotes and spaces from environment files.
 
 use std::{
     collections::BTreeMap,
@@ -7,44 +6,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A text without the quotes, blanks and invisible characters around it, and with full-width
-/// characters in their usual form.
-pub fn tidy(text: &str) -> String {
-    let usual = |c: char| match c {
-        '\u{ff01}'..='\u{ff5e}' => char::from_u32(c as u32 - 0xfee0),
-        '“' | '”' | '„' | '«' | '»' => Some('"'),
-        '‘' | '’' | '‚' => Some('\''),
-        '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => None,
-        c if c.is_whitespace() => Some(' '),
-        c => Some(c),
-    };
-    let text: String = text.chars().filter_map(usual).collect();
-    unquoted(&text).into()
-}
-
 /// A text without the blanks and the pairs of quotes around it.
-fn unquoted(text: &str) -> &str {
+pub fn unquoted(text: &str) -> &str {
     let text = text.trim();
     let inner = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
     inner('"').or_else(|| inner('\'')).map_or(text, unquoted)
 }
 
-/// The elements of a list. Commas, semicolons or blanks separate them.
-fn elements(text: &str) -> Vec<String> {
-    let text = tidy(text);
-    let text = match text.strip_prefix(['[', '{']) {
-        Some(inner) if inner.contains('=') || inner.contains('"') => {
-            inner.trim_end_matches([']', '}'])
-        }
-        _ => &text,
-    };
-    let parts = text.split([',', ';', ' ']).map(tidy);
-    parts.filter(|p| !p.is_empty()).collect()
+/// The elements of a comma-separated list.
+fn elements(text: &str) -> impl Iterator<Item = &str> {
+    unquoted(text).split(',').map(unquoted).filter(|element| !element.is_empty())
 }
 
 /// A list as an option expects it.
 pub fn list(text: &str) -> String {
-    elements(text).join(",")
+    Vec::from_iter(elements(text)).join(",")
 }
 
 /// The path of a file. A file that really has quotes in its name keeps them.
@@ -54,7 +30,7 @@ pub fn file(text: &str) -> String {
 
 /// `true` or `false` for a switch. None for any other word.
 pub fn switch(text: &str) -> Option<bool> {
-    match tidy(text).to_lowercase().as_str() {
+    match unquoted(text).to_lowercase().as_str() {
         "true" | "yes" | "on" | "1" | "y" | "t" => Some(true),
         "false" | "no" | "off" | "0" | "n" | "f" => Some(false),
         _ => None,
@@ -87,12 +63,16 @@ pub fn data_directory(path: &Path, mark: &str) -> Result<(PathBuf, Option<String
 
 /// Accepts `host:port` with a port from 1 to 65535, also as a URL.
 pub fn address(text: &str) -> Result<String, String> {
-    let tidied = tidy(text);
-    let rest = tidied.split_once("://").map_or(tidied.as_str(), |(_, rest)| rest);
+    let text = unquoted(text);
+    let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let rest = rest.trim_end_matches(['/', '.', ',', ';', ' ']);
     let expected = "expected host:port, for example 127.0.0.1:7600";
     match rest.rsplit_once(':') {
         Some(("", _)) => Err(format!("{expected}; 0.0.0.0 stands for all addresses")),
+        // Otherwise a list with another separator would pass as a single address.
+        Some((host, _)) if host.contains(':') && host.contains([';', ' ', '\t', '\n']) => {
+            Err(format!("{expected}; separate several addresses with commas"))
+        }
         Some((host, port)) if port.trim().parse::<u16>().is_ok_and(|p| p > 0) => {
             Ok(format!("{}:{}", host.trim_end(), port.trim()))
         }
@@ -123,16 +103,11 @@ pub type Peers = BTreeMap<u64, String>;
 /// Parses `1=host:port,2=host:port` into addresses by node id.
 pub fn peers(text: &str) -> Result<Peers, String> {
     let mut peers = Peers::new();
-    let mut joined = tidy(text);
-    while joined.contains(" =") || joined.contains("= ") {
-        joined = joined.replace(" =", "=").replace("= ", "=");
-    }
-    for entry in elements(&joined) {
-        // Kafka writes such lists with @.
-        let Some((id, peer)) = entry.split_once('=').or_else(|| entry.split_once('@')) else {
+    for entry in elements(text) {
+        let Some((id, peer)) = entry.split_once('=') else {
             return Err(format!("{entry:?} is not of the form id=host:port"));
         };
-        let id: u64 = match tidy(id).parse() {
+        let id: u64 = match unquoted(id).parse() {
             Ok(n) if n > 0 => n,
             _ => return Err(format!("{id:?} is not a node id; node ids are numbers from 1")),
         };
@@ -179,9 +154,9 @@ pub fn number(
     range: RangeInclusive<u64>,
 ) -> impl Fn(&str) -> Result<u64, String> + Clone + Send + Sync {
     move |text| {
-        let tidied = tidy(text).to_lowercase();
-        let digits = tidied.trim_end_matches(|c: char| c.is_alphabetic());
-        let given = tidied[digits.len()..].trim();
+        let text = unquoted(text).to_lowercase();
+        let digits = text.trim_end_matches(|c: char| c.is_alphabetic());
+        let given = text[digits.len()..].trim();
         let digits = digits.trim().replace(['_', '\''], "");
         let value: u64 =
             digits.parse().map_err(|_| "expected a whole number without separators")?;
@@ -215,12 +190,10 @@ mod tests {
             "node1:7600",
             " node1:7600 ",
             "\"node1:7600\"",
-            "“node1:7600”",
             "http://node1:7600",
             "https://node1:7600/",
             "node1:7600.",
-            "\u{feff}node1:7600\r",
-            "ｎｏｄｅ１：７６００",
+            "node1:7600\r",
         ] {
             assert_eq!(address(text).as_deref(), Ok("node1:7600"), "{text:?}");
         }
@@ -244,30 +217,25 @@ mod tests {
     #[test]
     fn lists_of_nodes_are_understood_as_people_write_them() {
         let expected = Peers::from([(1, "a:1".into()), (2, "b:2".into())]);
-        for text in [
-            "1=a:1,2=b:2",
-            "1=a:1;2=b:2",
-            "1 = a:1, 2 = b:2,",
-            "1=a:1 2=b:2",
-            "1=a:1\n2=b:2\n",
-            "1=http://a:1,2=http://b:2/",
-            "[\"1=a:1\", \"2=b:2\"]",
-            "1@a:1,2@b:2",
-            "１＝ａ：１，２＝ｂ：２",
-        ] {
+        for text in
+            ["1=a:1,2=b:2", "1 = a:1, 2 = b:2,", "'1=a:1,\n2=b:2'\n", "1=http://a:1,2=http://b:2/"]
+        {
             assert_eq!(peers(text).as_ref(), Ok(&expected), "{text:?}");
         }
         for bad in ["", "1", "0=a:1", "1=a", "1=a:0", "1=a:1,1=b:2", "1=a:1,2=a:1", "x=a:1"] {
             assert!(peers(bad).is_err(), "{bad}");
         }
-        assert_eq!(list(" a:1 ; b:2, "), "a:1,b:2");
+        for bad in ["1=a:1;2=b:2", "1=a:1 2=b:2", "1=a:1\n2=b:2", "1=http://a:1;2=http://b:2"] {
+            assert!(peers(bad).unwrap_err().contains("with commas"), "{bad}");
+        }
+        assert_eq!(list(" a:1 , 'b:2', "), "a:1,b:2");
         assert_eq!(list("[::1]:9092"), "[::1]:9092");
     }
 
     #[test]
     fn numbers_have_the_unit_of_the_option_or_name_theirs() {
         let ms = number(Unit::Milliseconds, 0..=300_000);
-        for text in ["3000", "3000ms", "3 s", "3s", "3_000", "3000 ", "'3000'", "３０００"] {
+        for text in ["3000", "3000ms", "3 s", "3s", "3_000", "3000 ", "'3000'"] {
             assert_eq!(ms(text), Ok(3_000), "{text:?}");
         }
         let mib = number(Unit::Mebibytes, 1..=1_024);
