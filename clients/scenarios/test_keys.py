@@ -21,6 +21,7 @@ METHODS = ["add", "remove", "replace"]
 
 def problem(status: int, code: str) -> Answer:
     body = {"status": status, "code": code, "detail": "a fault", "action": "Do nothing"}
+    body |= {"type": f"urn:baton:problem:{code.lower().replace('_', '-')}", "title": "A fault"}
     return status, body | {"retriable": status == 503}
 
 
@@ -70,10 +71,7 @@ class Call:
 
 
 @pytest.fixture
-def change(worker: Callable[..., Process], library: str) -> Change:
-    if library == "rust":
-        pytest.skip("the Rust worker has no handler `keys`")
-
+def change(worker: Callable[..., Process]) -> Change:
     def change(requests: Iterable[str], **environment: object) -> Process:
         return worker("keys", CHANGES=" ".join(requests), **environment)
 
@@ -184,13 +182,14 @@ def test_no_request_of_a_change_undoes_its_reversal(
 def test_no_request_of_a_change_that_timed_out_undoes_its_reversal(
     server: Server, change: Change, name: str, library: str
 ) -> None:
-    if library.startswith(("node", "java")) and not IS_SOAK:
+    if library.startswith(("node", "java", "rust")) and not IS_SOAK:
         pytest.skip("a part of the soak, because this library always retries for 30 s")
     scripts = ["silent", "pass silent", "pass late", "pass late not-found"]
     with each_change(server, name, scripts) as (calls, address):
         process = change(map(str, calls), BATON_SERVERS=address, TIMEOUT_MS=2_000)
         assert set(reverse_and_deliver(server, process, calls).values()) == {"NO_ANSWER"}
-    limit = 5_000 if library.startswith(("node", "java")) else 2_000
+    # The time limit of one attempt.
+    limit = {"node": 5_000, "java": 5_000, "rust": 10_000}.get(library.split("-")[0], 2_000)
     for call in calls:
         for request in call.requests[:1]:
             assert 0 < json.loads(request.body)["valid_for_ms"] <= 0.9 * (limit + 1)

@@ -36,10 +36,8 @@ def test_handlers_get_their_offsets_while_one_kind_of_read_is_refused(
 
 
 def test_metadata_reaches_the_next_owner_until_a_commit_clears_it(
-    server: Server, worker: Callable[..., Process], name: str, library: str
+    server: Server, worker: Callable[..., Process], name: str
 ) -> None:
-    if library == "rust":
-        pytest.skip("the Rust worker has no handler `cursor`")
     server.set_keys(name, ["acme"])
     last = ["0", "2", "page-é"]
     for first in (["0", "none"], last):

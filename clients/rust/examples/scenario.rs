@@ -1,9 +1,10 @@
 //! The Rust worker of `clients/scenarios`, whose README describes what it prints.
 
 use baton_client::{
-    Builder, Error, Guard, KeyHash, ListenerError, Lost, Member, NotOwner, Router, Service,
-    Upcoming,
+    Admin, Builder, Error, Guard, KeyHash, ListenerError, Lost, Member, NotOwner, Offset, Router,
+    Service, Upcoming,
 };
+use futures_util::future::try_join_all;
 use std::{
     env, fs,
     io::Write,
@@ -11,6 +12,10 @@ use std::{
     process::ExitCode,
     sync::atomic::{AtomicU32, Ordering::SeqCst},
     time::{Duration, Instant},
+};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::mpsc,
 };
 
 const POLL: Duration = Duration::from_millis(50);
@@ -40,7 +45,14 @@ fn main() -> std::io::Result<ExitCode> {
 
 async fn run() -> Result<(), Error> {
     let name = env::args().nth(1).unwrap_or_default();
+    if name == "keys" {
+        let changes = env::var("CHANGES").unwrap_or_default();
+        return try_join_all(changes.split_whitespace().map(change_keys)).await.map(drop);
+    }
     let builder = configure();
+    if name == "cursor" {
+        return run_cursor(builder).await;
+    }
     if name == "warm" {
         return builder.prepare(prepare).work(work_warm).run().await;
     }
@@ -87,6 +99,62 @@ async fn run() -> Result<(), Error> {
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// Makes one of the changes in `CHANGES`.
+async fn change_keys(change: &str) -> Result<(), Error> {
+    let words: Vec<&str> = change.split(':').collect();
+    let admin = Admin::from_env()?.restore_keys(!change.ends_with(":fresh"));
+    let result = match words[..] {
+        [group, "add", ..] => admin.add_keys(group, ["acme"], None).await,
+        [group, "remove", ..] => admin.remove_keys(group, ["acme"]).await,
+        [group, "replace", ..] => admin.replace_keys(group, ["acme", "bolt"], false).await,
+        _ => return Err(Error::Invalid(format!("there is no change {change:?}"))),
+    };
+    let outcome = match &result {
+        Ok(_) => "ok",
+        Err(Error::Unreachable(_)) => "NO_ANSWER",
+        Err(error) => error.code().unwrap_or("other"),
+    };
+    println!("changed {change} {outcome}");
+    Ok(())
+}
+
+/// Only `Member::commit` takes metadata, so the handler passes its guard to the member's task.
+async fn run_cursor(builder: Builder<()>) -> Result<(), Error> {
+    let mut terminate = signal(SignalKind::terminate()).expect("a signal handler");
+    let (sender, mut guards) = mpsc::unbounded_channel();
+    let handler = move |guard: Guard| {
+        println!("start {} {}", guard.partition().partition, guard.token());
+        let _ = sender.send(guard.clone());
+        async move {
+            guard.ended().await;
+            Ok(())
+        }
+    };
+    let member = builder.work(handler).spawn().await?;
+    loop {
+        tokio::select! {
+            Some(guard) = guards.recv() => move_cursor(&member, &guard).await?,
+            _ = terminate.recv() => return member.leave().await,
+        }
+    }
+}
+
+async fn move_cursor(member: &Member, guard: &Guard) -> Result<(), Error> {
+    print_cursor(guard).await?;
+    guard.commit(1, REQUEST_LIMIT).await?;
+    print_cursor(guard).await?;
+    let offset = Offset { metadata: Some("page-é".into()), ..guard.offset(2) };
+    member.commit(&[offset], REQUEST_LIMIT).await?;
+    print_cursor(guard).await
+}
+
+async fn print_cursor(guard: &Guard) -> Result<(), Error> {
+    let committed = guard.committed(REQUEST_LIMIT).await?;
+    let text = committed.map_or("none".into(), |last| format!("{} {}", last.offset, last.metadata));
+    println!("cursor {} {}", guard.partition().partition, text.trim_end());
+    Ok(())
 }
 
 fn configure() -> Builder<()> {
