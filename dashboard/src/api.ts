@@ -144,35 +144,15 @@ export const groupPath = (group: string, rest = '') =>
 export const memberPath = (group: string, member: string, rest = '') =>
   groupPath(group, `/members/${encodeURIComponent(member)}${rest}`);
 
-type Operation = { parameters?: { name: string }[] };
-const routes = signal(new Map<string, Operation>());
 type Described = { properties?: Record<string, { description?: string }> };
 const groupConfig = signal<Described>({});
-const withoutNames = (path: string) => path.replace(/\{[^}]*\}/g, '{}');
 
-/** Reads which routes this node has: during an upgrade, older nodes lack some. */
-export async function loadRoutes() {
-  const document = await get<{
-    paths: Record<string, Record<string, Operation>>;
-    components: { schemas: { GroupConfig: Described } };
-  }>('openapi.json');
-  groupConfig.value = document.components.schemas.GroupConfig;
-  routes.value = new Map(
-    Object.entries(document.paths).flatMap(([path, methods]) =>
-      Object.entries(methods).map(([method, o]) => [`${method} ${withoutNames(path)}`, o] as const),
-    ),
-  );
-  principal.value = has('get', '/v1/whoami') ? await get('v1/whoami') : null;
+/** Reads who the user is, and the descriptions of the group settings. */
+export async function loadContext() {
+  type Document = { components: { schemas: { GroupConfig: Described } } };
+  groupConfig.value = (await get<Document>('openapi.json')).components.schemas.GroupConfig;
+  principal.value = await get('v1/whoami');
 }
-
-/** Whether the node has a route, for example `has('post', '/v1/groups/{}/plan')`. */
-export const has = (method: string, path: string) => routes.value.has(`${method} ${path}`);
-
-export const hasParameter = (method: string, path: string, name: string) =>
-  routes.value.get(`${method} ${path}`)?.parameters?.some((p) => p.name === name) ?? false;
-
-/** Whether the node is known not to have a route, because it runs an older version. */
-export const lacks = (method: string, path: string) => routes.value.size > 0 && !has(method, path);
 
 /** What a group setting means. */
 export const describeSetting = (name: string) =>
@@ -182,7 +162,7 @@ export const describeSetting = (name: string) =>
 export const ownPrefixes = () => principal.value?.groups ?? [];
 
 /** Whether the user may change the groups that they can see. The node checks this again. */
-export const mayAdminister = () => principal.value?.role === 'admin' || lacks('get', '/v1/whoami');
+export const mayAdminister = () => principal.value?.role === 'admin';
 
 export const mayChangeCluster = () => mayAdminister() && ownPrefixes().length === 0;
 

@@ -5,10 +5,7 @@ import type { ClusterView, NodeView, ShardView } from './types.ts';
 const majority = (voters: number) => Math.floor(voters / 2) + 1;
 const allShards = (c: ClusterView) => [c.meta, ...c.shards];
 
-/**
- * How many more nodes can fail before a shard loses its quorum. Negative: one has lost it. Older
- * nodes do not say it.
- */
+/** How many more nodes can fail before a shard loses its quorum. Negative: one has lost it. */
 export function spareNodes(c: ClusterView): number {
   if (allShards(c).every((s) => s.quorum) && c.spare_nodes != null) return c.spare_nodes;
   const alive = new Set(c.nodes.filter((n) => n.alive).map((n) => n.node_id));

@@ -17,9 +17,12 @@ export interface Segment {
   member: string | null;
 }
 
-/** Kinds of records after which a member has no partitions. Version 0.3 lists no moves in them. */
+/**
+ * Kinds of records after which a member has no partitions. A stored history can contain records of
+ * these kinds from version 0.3, which list no moves.
+ */
 export const REMOVALS = new Set(['left', 'expired', 'takeover', 'removed', 'fenced']);
-/** Other kinds in which version 0.3 changes owners without listing moves. */
+/** Other kinds whose stored records from version 0.3 change owners without listing moves. */
 const REPLACEMENTS = new Set(['returned', 'replaced', 'converted', 'repaired']);
 /** Kinds of records that can bring a topic's partitions into the group. */
 const SUBSCRIPTIONS = new Set(['joined', 'rejoined', 'changed', 'subscription', 'metadata']);

@@ -5,9 +5,7 @@ import {
   get,
   getAll,
   groupPath,
-  has,
-  lacks,
-  loadRoutes,
+  loadContext,
   loginNeeded,
   nodeTime,
   principal,
@@ -17,7 +15,6 @@ import {
 import { readEvents } from './events.ts';
 import { joinRecords, type Snapshot } from './ownership.ts';
 import { pauseAfter, type Meter } from './pace.ts';
-import { NAMED_MAX } from './replay.ts';
 import type {
   ClusterView,
   GroupConfig,
@@ -148,9 +145,6 @@ async function loadDetail(group: string, meter?: Meter, before = detail.value): 
       })),
   ]);
   if (route.value.group !== group) return;
-  // Nodes without the search for keys cut off long lists of moves, and do not say so.
-  if (lacks('get', '/v1/keys'))
-    for (const r of history.records) r.incomplete ??= r.moved.length >= NAMED_MAX;
   const records = [...(before?.records ?? []), ...joinRecords(history.records)];
   detail.value = {
     view,
@@ -263,11 +257,10 @@ async function follow(stop: AbortSignal) {
       await sleep(POLL_MS, stop);
     }
   };
-  await Promise.all([update(), loadRoutes().catch((e) => stop.aborted || report(e))]);
-  const streams = has('get', '/v1/events');
-  if (streams) void stream();
+  await Promise.all([update(), loadContext().catch((e) => stop.aborted || report(e))]);
+  void stream();
   // There are no events for heartbeats, which the page of a group shows.
-  const pause = streams && !showsDetail() ? RELOAD_MS : POLL_MS;
+  const pause = showsDetail() ? POLL_MS : RELOAD_MS;
   while (!stop.aborted) {
     await sleep(pause, stop);
     if (!stop.aborted && performance.now() >= notBefore) await update();

@@ -85,11 +85,7 @@ test('a token is asked for, and its role decides which actions are offered', asy
       return route.fulfill({ json: { principal: 'kim', role: 'read' } });
     }
     if (route.request().url().includes('/v1/events')) return route.continue();
-    const response = await route.fetch();
-    if (!route.request().url().endsWith('/openapi.json')) return route.fulfill({ response });
-    const document = await response.json();
-    document.paths['/v1/whoami'] = { get: {} };
-    return route.fulfill({ response, json: document });
+    return route.fulfill({ response: await route.fetch() });
   });
   const page = await context.newPage();
   await page.goto(`${url}/#/groups/demo`);

@@ -1,7 +1,7 @@
 // Actions on a group. Each asks first and says what will happen.
 import { signal } from '@preact/signals';
 import { useEffect, useState } from 'preact/hooks';
-import { call, curl, groupPath, has, hasParameter, memberPath } from '../api.ts';
+import { call, curl, groupPath, memberPath } from '../api.ts';
 import {
   byTopic,
   count,
@@ -92,11 +92,10 @@ export function Moves({ plan }: { plan: PlanResponse }) {
   );
 }
 
-/** Asks the node what would move. Shows nothing if the node cannot tell. */
+/** Asks the node what would move. */
 function Preview({ group, request }: { group: string; request: PlanRequest }) {
   const [plan, setPlan] = useState<PlanResponse | string | null>(null);
   useEffect(() => {
-    if (!has('post', '/v1/groups/{}/plan')) return;
     call<PlanResponse>('POST', groupPath(group, '/plan'), request).then(setPlan, (e: Error) =>
       setPlan(e.message),
     );
@@ -217,14 +216,7 @@ function GroupDialog({
 function DeleteDialog({ view, offsets }: { view: GroupView; offsets: GroupOffsets }) {
   const { group } = view;
   const keys = view.keys ? count(view.keys, 'key') : null;
-  // Older nodes need `force`, which also deletes the group while a process may use a key.
-  const isUnused = view.members.length === 0 && view.holds.length === 0;
-  const withKeys = hasParameter('delete', '/v1/groups/{}', 'keys')
-    ? '?keys=true'
-    : isUnused
-      ? '?force=true'
-      : '';
-  const path = groupPath(group, keys ? withKeys : '');
+  const path = groupPath(group, keys ? '?keys=true' : '');
   const remove = async () => {
     await call('DELETE', path);
     action.value = null;

@@ -1,7 +1,7 @@
 // One group: why it is not stable, who owned each partition when, members, history.
 import { signal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
-import { groupPath, has, mayAdminister } from '../api.ts';
+import { groupPath, mayAdminister } from '../api.ts';
 import {
   byTopic,
   count,
@@ -193,10 +193,9 @@ function Topology({ streams }: { streams: StreamsView }) {
 }
 
 function Actions({ detail: { view: g } }: { detail: GroupDetail }) {
-  const button = (kind: 'rebalance' | 'pause' | 'resume', name: string) =>
-    has('post', `/v1/groups/{}/${kind}`) && (
-      <button onClick={() => (action.value = { kind })}>{name} …</button>
-    );
+  const button = (kind: 'rebalance' | 'pause' | 'resume', name: string) => (
+    <button onClick={() => (action.value = { kind })}>{name} …</button>
+  );
   const [isPaused, isEmpty] = [g.paused_for_ms != null, g.members.length === 0];
   return (
     <div class="buttons">
@@ -311,10 +310,9 @@ export function GroupPage({ group }: { group: string }) {
         isTruncated={d.isTruncated}
         outages={d.outages}
       />
-      {mayAdminister() &&
-        has('post', '/v1/groups/{}/plan') &&
-        d.view.type === 'consumer' &&
-        d.view.members.length > 0 && <WhatIf detail={d} />}
+      {mayAdminister() && d.view.type === 'consumer' && d.view.members.length > 0 && (
+        <WhatIf detail={d} />
+      )}
       <ActionDialog detail={d} offsets={offsets} />
       <Source
         paths={[

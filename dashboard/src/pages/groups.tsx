@@ -1,7 +1,6 @@
 // The first page: what needs attention, then all groups.
 import { signal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
-import { has } from '../api.ts';
 import { clusterProblems, type Attention } from '../cluster.ts';
 import { byName, count, duration, formatNumber, plain, stateText } from '../format.ts';
 import { LagCell, lagOrder } from '../lag.tsx';
@@ -17,11 +16,7 @@ const search = signal('');
 const LISTED_MAX = 20;
 const LAG_POLL_MS = 5_000;
 
-/** What is wrong with a group. Older nodes do not say it: then each rebalance is listed. */
-function problemOf(g: GroupSummary): string | null {
-  if (g.problem !== undefined) return g.problem && plain(g.problem);
-  return ['stable', 'empty'].includes(g.state) ? null : stateText(g.state);
-}
+const problemOf = (g: GroupSummary) => g.problem && plain(g.problem);
 
 function groupProblems(all: ListedGroup[]): Attention[] {
   return all
@@ -133,7 +128,7 @@ function withLag(lags: LagList | null): Column<GroupSummary>[] {
 
 export function GroupsPage() {
   useTitle('Groups');
-  const lags = useResource<LagList>(has('get', '/v1/lag') ? 'v1/lag' : null, LAG_POLL_MS).data;
+  const lags = useResource<LagList>('v1/lag', LAG_POLL_MS).data;
   const columns = useMemo(() => withLag(lags), [lags]);
   if (!groups.value) return <p class="dim">Loading …</p>;
   const all = [...groups.value.values()].sort((a, b) => byName(a.group, b.group));

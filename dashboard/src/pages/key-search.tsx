@@ -1,6 +1,6 @@
 // The keys of all groups that match the first page's search.
 import { useEffect, useState } from 'preact/hooks';
-import { get, has } from '../api.ts';
+import { get } from '../api.ts';
 import { KeyLink } from '../parts.tsx';
 import { useResource } from '../resource.ts';
 import { groupLink, keyLink } from '../store.ts';
@@ -11,11 +11,9 @@ const LIMIT = 20;
 const TYPING_MS = 200;
 const POLL_MS = 30_000;
 
-/** Null if there is nothing to search for, or if the node cannot search keys. */
+/** Null if there is nothing to search for. */
 export const searchPath = (text: string) =>
-  text && has('get', '/v1/keys')
-    ? `v1/keys?search=${encodeURIComponent(text)}&limit=${LIMIT}`
-    : null;
+  text ? `v1/keys?search=${encodeURIComponent(text)}&limit=${LIMIT}` : null;
 
 /** The page that Enter opens: an exact match before a partial one, and a group before a key. */
 export async function findBestLink(text: string, groups: GroupSummary[]) {

@@ -1,7 +1,7 @@
 // One key: its state, owner, offset, load and history, and the buttons to suspend and resume it.
 import type { ComponentChildren } from 'preact';
 import { useEffect, useMemo, useState } from 'preact/hooks';
-import { call, groupPath, hasParameter, mayChangeKeys } from '../api.ts';
+import { call, groupPath, mayChangeKeys } from '../api.ts';
 import { ago, duration, formatNumber, plain, suggest, time } from '../format.ts';
 import { listChanges, needsAttention, stateOf, type KeyState } from '../keys.ts';
 import { loadText, shareText } from '../load.ts';
@@ -72,8 +72,7 @@ function Status({ detail: { view: g }, view: k, state }: Props & { state: KeySta
 }
 
 function useLoadText({ detail: d, view: { key } }: Props): string {
-  const query = hasParameter('get', '/v1/groups/{}/load', 'key') ? queryOf(key) : '';
-  const path = showsLoad(d) ? groupPath(d.view.group, `/load${query}`) : null;
+  const path = showsLoad(d) ? groupPath(d.view.group, `/load${queryOf(key)}`) : null;
   const { data } = useResource<GroupLoad>(path, POLL_MS);
   if (!path || data?.unit === null) return 'not measured';
   const own = data?.largest.find((p) => p.key === key);

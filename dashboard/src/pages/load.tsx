@@ -1,5 +1,5 @@
 // The measured load of a group: by member and partition now, and its peak over time.
-import { groupPath, has } from '../api.ts';
+import { groupPath } from '../api.ts';
 import { count, nounOf, plain, shortTime, time } from '../format.ts';
 import { WINDOW_MS, axisEnd, buildBars, buildMarks, loadText, shareText } from '../load.ts';
 import type { Bar, Mark } from '../load.ts';
@@ -15,9 +15,7 @@ const CAUSES_SHOWN = 5;
 
 /** Also if the setting has no effect, so that the page says why. */
 export const showsLoad = (d: GroupDetail) =>
-  has('get', '/v1/groups/{}/load') &&
-  d.view.members.length > 0 &&
-  [d.view.assignor, d.chosenAssignor].includes('load');
+  d.view.members.length > 0 && [d.view.assignor, d.chosenAssignor].includes('load');
 
 const percent = (fraction: number) => `${(100 * fraction).toFixed(2)}%`;
 

@@ -1,6 +1,6 @@
 // The members of a group.
 import { useState } from 'preact/hooks';
-import { has, mayAdminister } from '../api.ts';
+import { mayAdminister } from '../api.ts';
 import {
   KEYS_TOPIC,
   ago,
@@ -207,7 +207,7 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
       head: 'Actions',
       cell: (m) => (
         <>
-          {!isStreams && has('post', '/v1/groups/{}/members/{}/drain') && (
+          {!isStreams && (
             <button
               onClick={() => (action.value = { kind: m.draining ? 'undrain' : 'drain', member: m })}
             >

@@ -1,7 +1,7 @@
 // The committed offsets of a group, and for a Kafka group its lag.
 import type { ComponentChildren } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
-import { groupPath, has, lacks } from '../api.ts';
+import { groupPath } from '../api.ts';
 import { ago, duration, formatNumber, idOf, isKeys, time } from '../format.ts';
 import { Bar, Notes, Reason, amountText } from '../lag.tsx';
 import { TopicLink } from '../parts.tsx';
@@ -23,9 +23,8 @@ export interface GroupOffsets {
 }
 
 export function useOffsets(group: string): GroupOffsets {
-  const hasLag = has('get', '/v1/groups/{}/lag');
-  const lag = useResource<GroupLagView>(hasLag ? groupPath(group, '/lag') : null, POLL_MS);
-  const isStored = lag.data?.total === null || lacks('get', '/v1/groups/{}/lag');
+  const lag = useResource<GroupLagView>(groupPath(group, '/lag'), POLL_MS);
+  const isStored = lag.data?.total === null;
   const path = isStored ? groupPath(group, '/offsets') : null;
   const stored = useResource<{ offsets: CommittedOffset[] }>(path, POLL_MS);
   return {

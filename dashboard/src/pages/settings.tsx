@@ -1,6 +1,6 @@
 // The settings of a group. Administrators can change them.
 import { useState } from 'preact/hooks';
-import { call, curl, describeSetting, groupPath, has, lacks, mayAdminister } from '../api.ts';
+import { call, curl, describeSetting, groupPath, mayAdminister } from '../api.ts';
 import { plain } from '../format.ts';
 import { Command, Dialog, GroupTabs, Pending, Source, useTitle } from '../parts.tsx';
 import { useResource } from '../resource.ts';
@@ -114,15 +114,10 @@ function Setting({ setting: s, onChange }: { setting: SettingView; onChange: () 
 export function SettingsPage({ group }: { group: string }) {
   useTitle(`Settings of ${group}`);
   const path = groupPath(group, '/settings');
-  const isOffered = has('get', '/v1/groups/{}/settings');
-  const { data, error, reload } = useResource<{ settings: SettingView[] }>(
-    isOffered ? path : null,
-    10_000,
-  );
+  const { data, error, reload } = useResource<{ settings: SettingView[] }>(path, 10_000);
   const [changed, setChanged] = useState<SettingView | null>(null);
-  const isOld = lacks('get', '/v1/groups/{}/settings');
   if (!data) {
-    return <Pending title={group} error={isOld ? 'This node runs an older version.' : error} />;
+    return <Pending title={group} error={error} />;
   }
   const Editor = changed?.choices ? Choose : Change;
   const own = data.settings.filter((s) => s.value !== null).length;

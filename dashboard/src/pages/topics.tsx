@@ -1,7 +1,7 @@
 // All topics, and one topic with its groups and partitions.
 import { signal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
-import { getAll, has, lacks } from '../api.ts';
+import { getAll } from '../api.ts';
 import { byName, count, formatNumber } from '../format.ts';
 import { LagCell, Notes, Reason, lagOrder } from '../lag.tsx';
 import { LimitNote, Pending, Source, TopicLink, useTitle } from '../parts.tsx';
@@ -145,11 +145,8 @@ function Partitions({ topic: t }: { topic: TopicStatus }) {
 export function TopicPage({ topic }: { topic: string }) {
   useTitle(topic);
   const path = `v1/topics/${encodeURIComponent(topic)}/status`;
-  const isOffered = has('get', '/v1/topics/{}/status');
-  const { data: t, error } = useResource<TopicStatus>(isOffered ? path : null, 5_000);
-  const isOld = lacks('get', '/v1/topics/{}/status');
-  if (!t)
-    return <Pending title={topic} error={isOld ? 'This node runs an older version.' : error} />;
+  const { data: t, error } = useResource<TopicStatus>(path, 5_000);
+  if (!t) return <Pending title={topic} error={error} />;
   const facts = [
     count(t.partitions.length, 'partition'),
     t.upstream ? 'a Kafka topic' : 'exists only in Baton',
