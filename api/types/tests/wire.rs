@@ -139,7 +139,8 @@ fn error_codes_are_unique_and_have_complete_texts() {
             row.status == 503
                 || matches!(
                     row.code,
-                    code::REQUEST_TIMEOUT
+                    code::TICKET_EXPIRED
+                        | code::REQUEST_TIMEOUT
                         | code::STATE_BUDGET_EXCEEDED
                         | code::MEMBER_ID_IN_USE
                         | code::MEMBER_MAY_BE_ALIVE
