@@ -31,6 +31,13 @@ fn issuer(method: &Method, path: &str) -> Option<String> {
     }
 }
 
+/// None for a proxy's page. Only a node's explicit null means that the cluster has no tickets.
+fn read_ticket(body: &[u8]) -> Option<TicketResponse> {
+    let json: serde_json::Value = serde_json::from_slice(body).ok()?;
+    json.get("ticket")?;
+    serde_json::from_value(json).ok()
+}
+
 /// The tickets of one call.
 pub(super) struct Tickets {
     issuer: String,
@@ -71,7 +78,10 @@ impl Tickets {
         http.record_result(address, &result);
         let reply = result.map_err(Err)?;
         let ticket = match reply.is_success() {
-            true => serde_json::from_slice(&reply.body).ok().and_then(|r: TicketResponse| r.ticket),
+            true => match read_ticket(&reply.body) {
+                Some(response) => response.ticket,
+                None => return Err(Err(Failure::not_sent(address, "the response has no ticket"))),
+            },
             // Baton 0.8 lacks the route, and forbids unknown ones to all but administrators.
             false if [code::NOT_FOUND, code::FORBIDDEN].contains(&&*reply.problem().code) => None,
             false => return Err(Ok(reply)),

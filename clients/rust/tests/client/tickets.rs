@@ -68,6 +68,15 @@ async fn change_goes_without_a_ticket_to_a_cluster_that_has_none() {
 }
 
 #[tokio::test]
+async fn page_of_a_proxy_does_not_mean_that_the_cluster_has_no_tickets() {
+    for page in ["{}", "<h1>Please log in</h1>"] {
+        let (admin, log) = node(vec![Some(http(200, "", page)), ticket(r#""a""#), changed()]).await;
+        admin.add_keys("g", ["k"], None).await.unwrap();
+        assert_eq!(*log.lock().unwrap(), ["tickets -", "tickets -", "keys?restore=true a"]);
+    }
+}
+
+#[tokio::test]
 async fn call_with_an_unknown_outcome_cancels_its_ticket() {
     let bad_gateway = Some(http(502, "", ""));
     let (admin, log) = node(vec![ticket(r#""a""#), bad_gateway, ticket(r#""b""#)]).await;
