@@ -69,4 +69,4 @@ __all__ = [
     "run",
     "singleton",
 ]
-__version__ = "0.8.0"
+__version__ = "0.9.0"

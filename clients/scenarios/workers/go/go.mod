@@ -3,7 +3,7 @@ module scenarios
 go 1.22
 
 require (
-	baton v0.8.0
+	baton v0.9.0
 	github.com/jackc/pgx/v5 v5.7.4
 	github.com/lib/pq v1.10.9
 )
