@@ -219,7 +219,11 @@ async fn a_read_survives_the_failures_of_a_proxy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_that_the_proxy_closes_are_opened_again() {
-    let address = serve_raw(|_| Some(http(200, "connection: close\r\n", TOPICS))).await;
+    let address = serve_raw(|request| {
+        let body = if request.path.ends_with("/tickets") { r#"{"ticket": "a"}"# } else { TOPICS };
+        Some(http(200, "connection: close\r\n", body))
+    })
+    .await;
     let http = client([address]);
     for method in [Method::GET, Method::POST, Method::GET, Method::DELETE] {
         http.call(method, "/v1/topics/t", None, LIMIT).await.expect("a new connection");
