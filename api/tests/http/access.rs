@@ -205,7 +205,7 @@ async fn a_limited_role_has_all_its_rights_for_its_groups_and_none_for_others() 
                     let is_refused = send(limited, other).await.status == 403;
                     assert_eq!(is_refused, !reads_all || !is_read, "{what} {other}");
                 }
-            } else if reads_all {
+            } else if reads_all || (role == Role::Admin && path == "/v1/tickets") {
                 assert_eq!(own.status, full.status, "{what}");
                 assert_eq!(own.body.contains("payroll"), full.body.contains("payroll"), "{what}");
             } else if !is_read || ["/v1/backup", "/metrics"].contains(&&*path) {

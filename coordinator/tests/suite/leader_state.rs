@@ -28,7 +28,12 @@ fn expiry_of_many_groups_is_split_into_steps() {
         Limits { entry_bytes: 64 << 20, ..Limits::default() },
     );
     for n in 0..1_100u64 {
-        w.queue(10_000 + n, &format!("g{n:04}"), admin_commit("t", 0, 7));
+        let (group, settings) = (format!("g{n:04}"), [(Setting::OffsetsRetention, Some(10_080))]);
+        w.change_metadata(MetaCommand::SetGroupConfig {
+            group: group.as_str().into(),
+            settings: settings.into(),
+        });
+        w.queue(10_000 + n, &group, admin_commit("t", 0, 7));
     }
     w.run();
     assert_eq!(w.shard.state().groups.len(), 1_100);
