@@ -255,7 +255,7 @@ impl HttpClient {
         let mut tickets = Tickets::of(&request);
         let result = self.retry(request, tickets.as_mut(), attempt_timeout, limit).await;
         if let Some(tickets) = tickets {
-            tickets.settle(self).await;
+            Box::pin(tickets.settle(self)).await;
         }
         result
     }
@@ -277,7 +277,8 @@ impl HttpClient {
             let fetched = match &mut tickets {
                 Some(tickets) => {
                     let timeout = attempts.time_left().min(attempt_timeout);
-                    tickets.replace(self, &address, attempts.time_limit(), timeout).await
+                    // Boxed, or the nested futures exceed the compiler's recursion limit.
+                    Box::pin(tickets.replace(self, &address, attempts.time_limit(), timeout)).await
                 }
                 None => Ok(()),
             };
