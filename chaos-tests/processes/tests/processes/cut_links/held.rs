@@ -58,7 +58,10 @@ fn check(cluster: &ProcessCluster, change: &Change, held: Held) {
     let expected = if held == Held::TicketRequest { 200 } else { 428 };
     eventually("a leader answers the late request", || match relay.deliver_held() {
         503 => None,
-        status => Some(assert_eq!(status, expected, "{held:?}: {}", change.request)),
+        status => {
+            assert_eq!(status, expected, "{held:?}: {}", change.request);
+            Some(())
+        }
     });
     assert_eq!(trial.read(), kept, "{held:?}: {}", change.request);
 }
