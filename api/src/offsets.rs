@@ -8,6 +8,7 @@ use crate::{
     extract::{InBody, InPath, InQuery},
     group_request::{request_group, request_group_at},
     json::Json,
+    metadata::current_revision,
     payload::Payload,
     reader::{ReadResult, Reader},
 };
@@ -40,6 +41,7 @@ pub async fn commit<B: Backend>(
         .enumerate()
         .map(|(i, o)| commit_offset(i, o, member.is_some(), !keys.is_empty()))
         .collect::<Result<_, _>>()?;
+    let mut timeout_ms = b.timeout_ms;
     let query = match &member {
         // A member's fencing token already ties its commit to the topic that it was granted.
         Some(_) => MetaQuery::default(),
@@ -47,7 +49,8 @@ pub async fn commit<B: Backend>(
         // A leader that has not learned of a topic's recreation would store the offsets for the old
         // topic, and drop them afterwards (`safety.md` 23).
         None => {
-            let current = node.fresh_metadata().await?.revision;
+            let (current, left_ms) = current_revision(&node, timeout_ms).await?;
+            timeout_ms = Some(left_ms);
             MetaQuery { min_meta_revision: query.min_meta_revision.max(Some(current)) }
         }
     };
@@ -56,7 +59,7 @@ pub async fn commit<B: Backend>(
         true => Command::Commit(commit),
         false => Command::Keys(KeysCommand::Commit { keys: keys.clone(), commit }),
     };
-    match request_group_at(&node, group, command, query, b.timeout_ms).await? {
+    match request_group_at(&node, group, command, query, timeout_ms).await? {
         Response::Committed(results) => {
             let mut keys = keys.into_iter().map(String::from);
             let one = |(p, r): (Partition, Result<(), core::CommitError>)| CommitResult {
