@@ -237,7 +237,7 @@ mod tests {
             assert!(contact.awaits_election(now + (backoff - 1) * MS));
             assert!(!contact.awaits_election(now + backoff * MS));
         }
-        contact.quorum.receive(&[]);
+        contact.quorum.receive(&0_u32.to_be_bytes());
         assert!(contact.awaits_election(now + FIRST_MESSAGES));
         assert!(!contact.awaits_election(now + 3_999 * MS));
         contact.record_vote(now + 60_000 * MS);

@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(follower.age(), None, "the leader has not heard from a quorum yet");
         follower.receive(&60_000_u32.to_be_bytes());
         assert!(follower.age() >= Some(Duration::from_secs(60)));
-        follower.receive(&[]);
+        follower.receive(&0_u32.to_be_bytes());
         assert!(follower.age() < Some(Duration::from_secs(30)));
         follower.receive(&60_000_u32.to_be_bytes());
         assert!(follower.age() < Some(Duration::from_secs(30)), "an older statement arrived late");
@@ -160,10 +160,6 @@ mod tests {
         follower.receive(&leader.statement());
         assert_eq!(follower.ready_voters(), leader.ready_voters());
         assert_eq!(follower.ready_voters(), Some(BTreeSet::from([1, 0x0102_0304_0506_0708])));
-        for earlier_version in [&[][..], &[0, 0, 0, 9]] {
-            follower.receive(earlier_version);
-            assert_eq!(follower.ready_voters(), None, "the leader does not say");
-        }
     }
 
     #[test]

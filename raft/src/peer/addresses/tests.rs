@@ -102,6 +102,4 @@ fn earlier_process_of_a_node_does_not_take_its_place() {
 
     let refusal = [vec![REPLY], encode(&Err::<Announcement, _>("why")).unwrap()].concat();
     assert_eq!(known.receive_reply(3, &refusal).unwrap(), Err("why".into()));
-    let of_earlier_version = encode(&Err::<(), _>("unknown message kind")).unwrap();
-    assert_eq!(known.receive_reply(3, &of_earlier_version).unwrap(), Ok(()));
 }
