@@ -145,6 +145,13 @@ async fn offset_of(cluster: &Cluster, node: u64, group: &str) -> Option<(u16, Va
     get(cluster, node, format!("/v1/groups/{group}/offsets?topic={}&partition=0", topic(0))).await
 }
 
+/// Whether the leader has an entry in its log that it has not applied. All changes wait for it.
+fn has_entry_in_flight(cluster: &Cluster, leader: u64, shard: u16) -> bool {
+    cluster.observed().nodes.get(&leader).is_some_and(|node| {
+        node.cluster().shards.get(usize::from(shard)).is_some_and(|v| v.last_log > v.applied)
+    })
+}
+
 /// A node forwards a request and receives no response. It must not send the request again, because
 /// another request may have followed (`safety.md` 5).
 pub async fn drop_forwarded_reply(cluster: &Arc<Cluster>) -> bool {
@@ -159,7 +166,6 @@ pub async fn drop_forwarded_reply(cluster: &Arc<Cluster>) -> bool {
         return false;
     }
     let begin = cluster.now();
-    cluster.set_one_way(leader, forwards, false);
     let sent = as_admin(cluster, async move {
         let body = serde_json::to_vec(&to(first)).ok();
         // One request without a retry.
@@ -171,6 +177,11 @@ pub async fn drop_forwarded_reply(cluster: &Arc<Cluster>) -> bool {
         ));
     });
     sent.await;
+    // The node first reads the topics, which may need this link.
+    while cluster.now() < begin + 200 && !has_entry_in_flight(cluster, leader, s) {
+        pause(1).await;
+    }
+    cluster.set_one_way(leader, forwards, false);
     let mut observed = false;
     while !observed && cluster.now() < begin + 500 {
         observed = offset(cluster, leader).await == Some(first);
@@ -216,12 +227,7 @@ pub async fn delay_request_past_timeout(cluster: &Arc<Cluster>) -> bool {
             ));
         })
     };
-    // The leader has an entry in its log that it has not applied. All changes wait for it.
-    let in_flight = || {
-        cluster.observed().nodes.get(&leader).is_some_and(|n| {
-            n.cluster().shards.get(usize::from(s)).is_some_and(|v| v.last_log > v.applied)
-        })
-    };
+    let in_flight = || has_entry_in_flight(cluster, leader, s);
     let begin = cluster.now();
     cluster.set_connected(leader, false);
     send(first + 1, 5_000).await;
