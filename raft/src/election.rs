@@ -21,6 +21,7 @@ use crate::deliveries::Deliveries;
 use crate::group::GroupHandle;
 use crate::log_retention::VoterDisks;
 use crate::quorum::QuorumContact;
+use crate::snapshot::InstalledCopies;
 
 /// Elections that a node starts after one contact. A node that is disconnected for longer relies on
 /// the timer of openraft.
@@ -41,6 +42,7 @@ pub struct LeaderContact {
     pub quorum: QuorumContact,
     pub disks: VoterDisks,
     pub deliveries: Deliveries,
+    pub copies: InstalledCopies,
     /// When this node first had everything that its leader had.
     caught_up: OnceLock<Instant>,
 }

@@ -233,6 +233,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         {
             return Err(self.report_lost_entry(q.vote, entry).await.into());
         }
+        if let Some(last) = q.entries.last().filter(|_| response == AppendResponse::Success) {
+            self.leader_contact.copies.advance(self.to, last.log_id.index, Instant::now());
+        }
         Ok(response.into_openraft(&q).map_err(Failure::local)?)
     }
 

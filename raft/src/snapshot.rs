@@ -19,7 +19,7 @@ mod tests;
 
 use content::Writer;
 pub use content::{Pairs, StoredSnapshot};
-pub use copies::Copies;
+pub use copies::{Copies, InstalledCopies};
 
 /// Storage of the newest snapshot of one group.
 pub trait SnapshotFile: Send + Sync + 'static {

@@ -90,6 +90,10 @@ impl PeerClient {
                 Ok(response) => {
                     let (group, node, seconds) = (self.group, self.to, began.elapsed().as_secs());
                     tracing::info!(group, node, seconds, "finished copying a group's state");
+                    if let Some((copy, last)) = stored.copy.zip(snapshot.meta.last_log_id) {
+                        self.leader_contact.copies.insert(node, copy);
+                        self.leader_contact.copies.advance(node, last.index, Instant::now());
+                    }
                     return Ok(response);
                 }
                 Err(failure) => {

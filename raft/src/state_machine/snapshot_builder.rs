@@ -78,7 +78,7 @@ pub struct SnapshotBuilder {
 
 impl SnapshotBuilder {
     pub(super) async fn new(adapter: &StateMachineAdapter) -> SnapshotBuilder {
-        let frozen = if must_wait(adapter) { None } else { Some(freeze(adapter).await) };
+        let frozen = if must_wait(adapter, 0) { None } else { Some(freeze(adapter).await) };
         SnapshotBuilder { adapter: adapter.clone(), frozen }
     }
 }
@@ -87,15 +87,16 @@ async fn freeze(adapter: &StateMachineAdapter) -> io::Result<FrozenState> {
     adapter.executor.run(adapter.clone().freeze()).await.flatten()
 }
 
-/// Whether a copy of the present snapshot needs the log that openraft removes after the next one.
-fn must_wait(adapter: &StateMachineAdapter) -> bool {
-    adapter.copies.need_log(adapter.log.appended(), Instant::now())
+/// Whether a node that gets a copy needs the log up to `index`, which openraft removes after the
+/// next snapshot. With index 0, only copies in progress count.
+fn must_wait(adapter: &StateMachineAdapter, index: u64) -> bool {
+    adapter.copies.need_log(index, adapter.log.appended(), Instant::now())
         && !adapter.log.is_oversized()
         && adapter.lock().is_ok_and(|state| !state.closed)
 }
 
-async fn wait_for_copies(adapter: &StateMachineAdapter) {
-    while must_wait(adapter) {
+async fn wait_for_copies(adapter: &StateMachineAdapter, index: u64) {
+    while must_wait(adapter, index) {
         Rt::sleep(COPY_INTERVAL).await;
     }
 }
@@ -107,15 +108,15 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let frozen = match self.frozen.take() {
             Some(frozen) => frozen?,
             None => {
-                wait_for_copies(&self.adapter).await;
+                wait_for_copies(&self.adapter, 0).await;
                 // Fails if the node has stopped meanwhile. Its files may be in use again.
                 self.adapter.log.barrier().await?;
                 freeze(&self.adapter).await?
             }
         };
         let snapshot = self.adapter.executor.run(frozen.into_snapshot()).await??;
-        // A copy may have begun before the new file had its name.
-        wait_for_copies(&self.adapter).await;
+        let last = snapshot.meta.last_log_id.map_or(0, |entry| entry.index);
+        wait_for_copies(&self.adapter, last).await;
         Ok(snapshot)
     }
 }

@@ -135,6 +135,24 @@ async fn node_catches_up_although_the_log_grows_and_the_connection_breaks() {
     setup.stop().await;
 }
 
+/// openraft postpones a purge only while it is sending the entries, so a broken connection would
+/// cost another copy.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_is_kept_until_the_node_has_caught_up_after_its_copy() {
+    let mut setup = Setup::new(1_000_000, 10, &[120_000; 25]).await;
+    setup.start(3).await;
+    setup.wait_until_carried(100_000).await;
+    futures_util::future::join_all((0..20).map(|_| setup.write(100_000))).await;
+    // The copy has 3 MB, and the entries after it have 2 MB.
+    setup.wait_until_carried(4_000_000).await;
+    let copies = || setup.cluster.nodes[&3].1[1].state.lock().unwrap().restored;
+    setup.link.cut();
+    let last = setup.applied(1).max(setup.applied(2));
+    setup.catch_up(|| last, async || {}).await;
+    assert_eq!(copies(), 1);
+    setup.stop().await;
+}
+
 /// The leader needs the answers of the third node for its lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_keeps_its_lease_during_a_backlog() {
