@@ -117,6 +117,7 @@ class Baton(Cluster[Http]):
         return [
             *("serve", "--node-id", str(node + 1), "--data", str(data)),
             *("--http", f"127.0.0.1:{self.ports[node]}", "--peers", peers),
+            *("--new-cluster-wait-ms", "0"),
         ]
 
     async def wait_until_ready(self) -> None:

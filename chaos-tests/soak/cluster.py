@@ -83,7 +83,9 @@ class Node:
         settings = {"node-id": str(self.number), "data": str(self.data), **self.options}
         words = [f"--{name}={value}" if value else f"--{name}" for name, value in settings.items()]
         with self.log.open("ab") as log:
-            environment = clean_environment() | self.environment
+            # As a variable, because earlier releases lack the option.
+            no_wait = {"BATON_NEW_CLUSTER_WAIT_MS": "0"}
+            environment = clean_environment() | no_wait | self.environment
             command = [*self.prefix, self.binary, "serve", *words]
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
 

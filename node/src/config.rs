@@ -23,6 +23,8 @@ pub struct NodeConfig {
     /// The new cluster is filled from a backup: [`Node::create_cluster`](crate::Node::create_cluster)
     /// creates it afterwards.
     pub restoring: bool,
+    /// How long a new, empty cluster waits for the leases of a cluster that it may replace.
+    pub new_cluster_wait_ms: u64,
     /// The cluster distributes the shards over its nodes. Simulations that change the voters of
     /// single shards turn this off.
     pub place_shards: bool,
@@ -66,6 +68,7 @@ impl Default for NodeConfig {
             zone: None,
             join: false,
             restoring: false,
+            new_cluster_wait_ms: 0,
             place_shards: true,
             shards: 8,
             limits: Limits::default(),

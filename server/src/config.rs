@@ -237,7 +237,7 @@ fn is_unknown(name: &str) -> bool {
 }
 
 /// Options whose values differ between nodes, or that `baton node add` prints itself.
-const OWN_OPTIONS: [&str; 12] = [
+const OWN_OPTIONS: [&str; 13] = [
     "config",
     "node-id",
     "data",
@@ -248,6 +248,7 @@ const OWN_OPTIONS: [&str; 12] = [
     "peers",
     "secret-file",
     "shards",
+    "new-cluster-wait-ms",
     "wal-segment-mib",
     "log-format",
 ];

@@ -81,7 +81,8 @@ pub fn baton_path() -> PathBuf {
     find_baton().unwrap_or_else(|e| panic!("{e}"))
 }
 
-/// A command without input, and without the developer's `BATON_*` settings.
+/// A command without input, and without the developer's `BATON_*` settings. A cluster that it
+/// starts forms without waiting.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os() {
@@ -89,7 +90,8 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
             command.env_remove(name);
         }
     }
-    command.stdin(Stdio::null());
+    // As a variable, because earlier releases lack the option.
+    command.env("BATON_NEW_CLUSTER_WAIT_MS", "0").stdin(Stdio::null());
     command
 }
 

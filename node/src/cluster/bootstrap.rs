@@ -171,8 +171,25 @@ pub async fn initialize_groups(inner: Arc<Inner>) {
         }
     }
     if !inner.config.restoring {
+        wait_for_earlier_leases(&inner).await;
         create_cluster(inner, CounterFloors::default()).await;
     }
+}
+
+/// An empty cluster may replace one that has lost its disks, and whose workers still have leases
+/// (`safety.md` 38). That cluster is gone at the latest when all new nodes run.
+async fn wait_for_earlier_leases(inner: &Inner) {
+    let wait = Duration::from_millis(inner.config.new_cluster_wait_ms);
+    if wait.is_zero() || inner.config.cluster != 0 {
+        return;
+    }
+    tracing::info!(
+        wait_s = wait.as_secs_f64(),
+        "this cluster is new and may replace one that has lost its disks, so it waits for that \
+         cluster's leases to expire; --new-cluster-wait-ms sets the time"
+    );
+    // An interrupted first start may have created the cluster.
+    let _ = tokio::time::timeout(wait, inner.meta.wait(|meta| meta.cluster_id != 0)).await;
 }
 
 /// Creates the record of the cluster. Its groups are served from then on.

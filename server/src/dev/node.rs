@@ -58,6 +58,7 @@ pub fn nodes(data: &Path, ports: &Ports) -> Result<Vec<Node>> {
             ("--peers", peers.join(",")),
             ("--secret-file", secret.display().to_string()),
             ("--wal-segment-mib", "16".into()),
+            ("--new-cluster-wait-ms", "0".into()),
             ("--group-initial-rebalance-delay-ms", "0".into()),
         ];
         let mut command = vec![program.display().to_string(), "serve".into()];
