@@ -1,7 +1,7 @@
 //! The command line of `baton stress`, and the limits of a run.
 
 use baton_cli::{Failure, Format, Output, Security, servers, text::shell_word};
-use clap::{builder::NonEmptyStringValueParser, value_parser};
+use clap::{ArgAction, builder::NonEmptyStringValueParser, value_parser};
 use std::{path::PathBuf, time::Duration};
 
 /// The text below the options.
@@ -9,7 +9,7 @@ pub const HELP: &str = "Without --servers, it starts three nodes, and kills, fre
     nodes and workers. With --servers, it creates new groups, injects faults only into its own \
     workers, and deletes the groups afterwards. Faults that you inject into your nodes, by hand or \
     with --fault, affect EVERY group of the cluster. To test failover, keep a node down for longer \
-    than a lease, and add --require-availability.\n\n\
+    than a lease.\n\n\
     Exit codes: 0 passed, 1 inconclusive or failed to start, 2 usage error, 3 violated, 5 no quorum \
     at the start";
 
@@ -55,7 +55,15 @@ pub struct Options {
     #[arg(long = "fault", value_name = "COMMAND", requires = "servers", value_parser = NonEmptyStringValueParser::new())]
     pub faults: Vec<String>,
     /// Exit with code 1 if a worker loses a lease, unless the test has killed or frozen it
-    #[arg(long)]
+    #[arg(
+        long,
+        value_name = "BOOL",
+        action = ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "true",
+        default_missing_value = "true"
+    )]
     pub require_availability: bool,
     /// The names of the new groups start with this text
     #[arg(long, value_name = "TEXT", default_value = "stress-")]

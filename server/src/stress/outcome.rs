@@ -73,8 +73,7 @@ impl Outcome {
         } = observations;
         let availability = Availability::measure(&logs, &freezes, longest_node_outage, lease);
         if options.require_availability && availability.lost_leases > 0 {
-            incomplete
-                .push("--require-availability is set, and a healthy worker lost a lease".into());
+            incomplete.push("a healthy worker lost a lease".into());
         }
         logs.iter_mut().for_each(remove_late_grants);
         let report = match offsets {

@@ -16,7 +16,9 @@ fn groups(http: &str) -> Vec<Value> {
 #[test]
 fn a_short_run_passes_and_leaves_no_logs() {
     let dir = Dir::new("stress-passed");
-    let mut stress = start(&dir, &["--keys=2", "--duration=21s", "--seed=14"], &[]);
+    // On a busy machine, a failover can outlast a lease.
+    let options = ["--keys=2", "--duration=21s", "--seed=14", "--require-availability=false"];
+    let mut stress = start(&dir, &options, &[]);
     let status = stress.wait_within(3 * PATIENCE).unwrap();
     let printed = stress.printed();
     assert!(status.success() && printed.ends_with("verdict: passed\n"), "{printed}");

@@ -7,10 +7,10 @@ use std::{ops::Range, process::Command, thread};
 pub fn run() -> Result<()> {
     // This builds the real server too.
     bugs::find_by_stress()?;
-    let mut failed = run_seeds(0..10, &["--require-availability"])?;
+    let mut failed = run_seeds(0..10, &[])?;
     println!("with all cores busy:");
     // On busy cores, the restart of all nodes can outlast a lease.
-    let runs = thread::spawn(|| run_seeds(10..20, &[]));
+    let runs = thread::spawn(|| run_seeds(10..20, &["--require-availability=false"]));
     let cores = thread::available_parallelism()?.get();
     thread::scope(|scope| {
         for _ in 0..cores {

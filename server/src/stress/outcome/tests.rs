@@ -259,13 +259,14 @@ fn an_interruption_stands_out_and_fails_only_a_run_that_requires_availability() 
     let is_green = |outcome: &Outcome| outcome.html(1, String::new()).contains("verdict fine");
     assert!(outcome.html(1, String::new()).contains(finding) && !is_green(&outcome));
     assert!(is_green(&judge(&[COMMITS])));
-    assert_eq!(outcome.verdict().exit_code(), 0);
+    assert_eq!(outcome.verdict().exit_code(), 1);
 
-    let exit_code = |records: &str, stored| {
-        let outcome = judge_with("--require-availability", &[records], Some(stored), Vec::new());
+    let exit_code = |option: &str, records: &str, stored| {
+        let outcome = judge_with(option, &[records], Some(stored), Vec::new());
         outcome.verdict().exit_code()
     };
-    assert_eq!(exit_code(COMMITS, Some(200)), 0);
-    assert_eq!(exit_code(&interrupted, Some(200)), 1);
-    assert_eq!(exit_code(&interrupted, None), 3);
+    assert_eq!(exit_code("--require-availability", COMMITS, Some(200)), 0);
+    assert_eq!(exit_code("--require-availability", &interrupted, Some(200)), 1);
+    assert_eq!(exit_code("--require-availability", &interrupted, None), 3);
+    assert_eq!(exit_code("--require-availability=false", &interrupted, Some(200)), 0);
 }
