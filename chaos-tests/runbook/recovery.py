@@ -167,13 +167,14 @@ def two_clusters(operator: Operator) -> None:
         servers = f"{stray},{cluster.servers}"
         cluster.variables["BATON_SERVERS"] = servers
         cluster.start_program(BATON, "worker", f"--servers={servers}", "--group=billing")
-        cluster.wait_for_members(1)
-        assert f"{stray} leads to cluster" in (cluster.folder / "programs.log").read_text()
+        log = cluster.folder / "programs.log"
+        wait_until("the worker complains", lambda: f"{stray} names cluster" in log.read_text())
+        assert not cluster.group()["members"]
         assert not other.group()["members"]
         operator.run("baton health", f"{stray} leads to cluster")
         own = json.loads(cluster.nodes[0].call("/v1/cluster"))["cluster_id"]
         printed = operator.run("baton cluster", f"cluster {own}, as seen by")
-        assert f"warning: {stray} leads to cluster" in printed
+        assert f"{stray} names cluster" in printed
 
         cluster.variables |= {"BATON_SERVERS": other.servers, "BATON_CLUSTER": own}
         assert "not to cluster" in cluster.run("baton topic delete orders --yes")

@@ -163,7 +163,8 @@ fn cluster_id(text: &str) -> Result<String, &'static str> {
     id.ok_or("expected the 32 hexadecimal digits that `baton cluster` shows")
 }
 
-/// A client that stays with one cluster: with `cluster`, or else with that of most addresses.
+/// A client that stays with one cluster: with `cluster`, or else with the one that its addresses
+/// agree on.
 pub fn http_client(
     servers: Vec<String>,
     credentials: &Credentials,
@@ -269,6 +270,21 @@ impl Api {
             );
         }
         result
+    }
+
+    /// As [`run_command`](Self::run_command), for a command that shows whichever cluster responds.
+    pub fn run_report(
+        connection: Connection,
+        report: impl FnOnce(&Api) -> Result<Exit, Failure>,
+    ) -> Result<Exit, Failure> {
+        Api::run_command(connection, |api| {
+            let warning = api.run(servers::choose_for_report(&api.http));
+            let result = report(api);
+            if let Some(warning) = warning.filter(|_| result.is_ok() || !api.json) {
+                crate::output::print_error(&warning);
+            }
+            result
+        })
     }
 
     /// Sends a request. Retries it, also on the other nodes, if that does no harm.
@@ -395,8 +411,7 @@ impl Api {
         let is_given = self.servers.iter().any(|s| s == server);
         let has_tls = self.servers.iter().any(|s| s.starts_with("https://"));
         let scheme = if has_tls && !is_given { "https://" } else { "" };
-        let (address, cluster) =
-            (format!("{scheme}{server}"), self.run(self.http.choose_cluster()));
+        let (address, cluster) = (format!("{scheme}{server}"), self.http.cluster());
         let http = http_client(vec![address], &self.credentials, cluster.as_deref())?;
         match self.runtime.block_on(http.call(Method::GET, "/readyz", None, limit)) {
             Ok(_) => Ok(()),

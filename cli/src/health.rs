@@ -120,7 +120,10 @@ impl Client {
         // Refuses invalid addresses before any request.
         let all =
             http_client(servers.clone(), &credentials, connection.security.cluster.as_deref())?;
-        let cluster = runtime.block_on(all.choose_cluster());
+        if let Some(warning) = runtime.block_on(crate::servers::choose_for_report(&all)) {
+            print_error(&warning);
+        }
+        let cluster = all.cluster();
         let scheme = if has_tls { "https://" } else { "" };
         Ok(Client { credentials, runtime, servers, scheme, cluster })
     }

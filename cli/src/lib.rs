@@ -132,8 +132,8 @@ pub fn run(command: Command) -> Result<Exit, Failure> {
 fn dispatch(command: Command) -> Result<Exit, Failure> {
     match command {
         Command::Health { connection, local } => health::run(&connection, local),
-        Command::Cluster(c) => Api::run_command(c, cluster::show),
-        Command::Status(c) => Api::run_command(c, cluster::status),
+        Command::Cluster(c) => Api::run_report(c, cluster::show),
+        Command::Status(c) => Api::run_report(c, cluster::status),
         Command::Node { connection, command } => {
             Api::run_command(connection, |api| node::run(api, command))
         }

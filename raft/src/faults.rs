@@ -31,6 +31,8 @@ pub struct HostFaults {
     since: (i128, i128),
     /// Difference between the wall clock and the true time, in µs.
     pub wall_us: i64,
+    /// How long the monotonic clock has stood still in checkpoints, in ns.
+    skipped_ns: u64,
     /// Late timers: how many of 1,000, and the maximum delay in ms.
     pub late: (u32, u64),
     /// Additional duration of each sync in ms.
@@ -127,6 +129,22 @@ impl HostFaults {
 pub fn drift(host: NodeId, ppm: i64) {
     let now = true_ns();
     change(host, |h| (h.since, h.drift_ppm) = ((now, h.shows(now)), ppm));
+}
+/// Returns a function that turns the time since this call into a checkpoint of a paused host: its
+/// monotonic clock skips that time, so its wall clock jumps.
+pub fn checkpoint(id: NodeId) -> impl FnOnce() {
+    let stopped_at = host(id).shows(true_ns());
+    move || {
+        let now = true_ns();
+        change(id, |h| {
+            h.skipped_ns += (h.shows(now) - stopped_at) as u64;
+            h.since = (now, stopped_at);
+        });
+    }
+}
+/// The sum of the wall clock's jumps after checkpoints of the current host, in ns.
+pub fn jumps_ns() -> u64 {
+    here(|h| h.skipped_ns).unwrap_or(0)
 }
 /// Local time of the current host in ns.
 pub fn now_ns() -> u64 {

@@ -77,14 +77,13 @@ pub struct Options {
     /// beside its successor
     #[arg(long)]
     best_effort: bool,
-    /// HTTP addresses of one or more nodes
     #[arg(
         long,
         env = "BATON_SERVERS",
         value_name = "HOST:PORT,...",
         value_delimiter = ',',
         value_parser = servers::address,
-        default_value = "127.0.0.1:7600,127.0.0.1:7601,127.0.0.1:7602"
+        help = servers::WORKER_HELP
     )]
     servers: Vec<String>,
     #[command(flatten)]

@@ -12,13 +12,12 @@ use std::{process::ExitCode, time::Duration};
 
 #[derive(clap::Args, Debug)]
 pub struct Options {
-    /// HTTP addresses of one or more nodes
     #[arg(
         long,
         value_name = "HOST:PORT,...",
         value_delimiter = ',',
         value_parser = servers::address,
-        default_value = "127.0.0.1:7600,127.0.0.1:7601,127.0.0.1:7602"
+        help = servers::WORKER_HELP
     )]
     servers: Vec<String>,
     #[command(flatten)]
@@ -96,6 +95,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let stop = signals::stop_signals()?;
     let Options { servers, security, group, topic, name, prepare_ms, output } = options;
     servers::check(&servers, security.ca.is_some()).map_err(Failure::usage)?;
+    let (is_built_in, servers) = (servers.is_empty(), servers::or_built_in(&servers));
     let credentials = security.credentials()?;
     let id = format!("{name}-{}", std::process::id());
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -111,7 +111,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
                 wait_for_notice(&cluster.0, &cluster.1).await
             ));
         });
-        let mut builder = Member::builder(servers, group);
+        let mut builder = Member::builder(servers, group).trust_one_address(is_built_in);
         if let Some(id) = security.cluster {
             builder = builder.cluster(id);
         }

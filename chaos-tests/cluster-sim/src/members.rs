@@ -15,6 +15,7 @@ use baton_checkers::{
 use baton_client::{Event, Guard, Listener, Member, StopReason};
 use baton_raft::faults;
 use madsim::{
+    net::NetSim,
     rand::{Rng, thread_rng},
     task::NodeId,
     time::sleep,
@@ -49,6 +50,7 @@ pub struct Process {
     /// The clock of the process has stopped, so it does not notice when its lease expires.
     /// `deadline` stays that of the last lease before the stop.
     pub clock_stopped: bool,
+    pub is_checkpointed: bool,
     leave: Arc<AtomicBool>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,6 +139,7 @@ fn start_with(
         member_id: member_id.clone(),
         removed: false,
         clock_stopped: false,
+        is_checkpointed: false,
         host: computer.id(),
         started: cluster.now(),
         state: State::Working,
@@ -179,6 +182,28 @@ pub fn kill(cluster: &Cluster, name: &str) {
     };
     cluster.event(format!("{name} is killed"));
     cluster.sim.kill(host);
+}
+
+/// Checkpoints a process for `ms`. Returns false if it is checkpointed already.
+pub async fn checkpoint(cluster: &Cluster, name: &str, ms: Ms) -> bool {
+    let set_checkpointed = |on: bool| {
+        let mut observed = cluster.observed();
+        let process = observed.processes.get_mut(name).filter(|p| p.is_checkpointed != on)?;
+        process.is_checkpointed = on;
+        (process.state != State::Dead).then_some(process.host)
+    };
+    let Some(host) = set_checkpointed(true) else { return false };
+    let (net, restore) = (NetSim::current(), faults::checkpoint(host));
+    cluster.sim.pause(host);
+    net.clog_node(host);
+    sleep(Duration::from_millis(ms)).await;
+    if set_checkpointed(false).is_some() {
+        restore();
+        cluster.sim.resume(host);
+    }
+    sleep(Duration::from_millis(ms / 4)).await;
+    net.unclog_node(host);
+    true
 }
 
 /// Records an event of the client library.

@@ -40,6 +40,7 @@ use std::{
 
 pub async fn run_cluster(plan: Plan, observed: Arc<Mutex<Observed>>) {
     baton_client::clock::set_source(faults::now_ns);
+    baton_client::clock::set_jumps_source(faults::jumps_ns);
     if plan.must_mask {
         sickness::set_distance(plan.round_trip_ms);
     }

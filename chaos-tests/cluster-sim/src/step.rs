@@ -166,6 +166,9 @@ pub enum Step {
     DisconnectMember { member: u64, lost: Traffic, ms: Ms },
     /// A member is paused.
     PauseMember { member: u64, ms: Ms },
+    /// A member's container is checkpointed: only its wall clock counts the pause. Its network
+    /// returns later.
+    CheckpointMember { member: u64, ms: Ms },
     /// The clock of a member stops while it continues to work. Leases cannot protect against that;
     /// the sink must refuse the member.
     StopClock { member: u64, ms: Ms },

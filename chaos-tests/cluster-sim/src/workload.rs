@@ -153,6 +153,7 @@ pub async fn run_workload_step(cluster: &Arc<Cluster>, topics: &Topics, step: St
         }
         Step::DisconnectMember { member, .. }
         | Step::PauseMember { member, .. }
+        | Step::CheckpointMember { member, .. }
         | Step::StopClock { member, .. }
         | Step::StartDuplicateMember { member, .. }
         | Step::RemoveMember { member } => match pick_member(cluster, member) {
@@ -179,11 +180,12 @@ async fn run_member_fault(cluster: &Arc<Cluster>, step: Step, name: String, host
         Step::PauseMember { ms, .. } => {
             cluster.sim.pause(host);
             pause(ms).await;
-            if is_running(cluster, &name) {
+            if is_running(cluster, &name) && !cluster.observed().processes[&name].is_checkpointed {
                 cluster.sim.resume(host);
             }
             true
         }
+        Step::CheckpointMember { ms, .. } => members::checkpoint(cluster, &name, ms).await,
         Step::StopClock { ms, .. } => {
             if let Some(p) = cluster.observed().processes.get_mut(&name) {
                 p.clock_stopped = true;

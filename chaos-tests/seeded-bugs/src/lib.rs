@@ -359,6 +359,12 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Cluster(&["live", "durable"]),
     },
     SeededBug {
+        number: 254,
+        what: "a member ignores the jumps of its wall clock",
+        rule: 9,
+        found_by: Cluster(&["one-believer", "fencing"]),
+    },
+    SeededBug {
         number: 85,
         what: "a client counts its lease from the arrival of the response",
         rule: 9,

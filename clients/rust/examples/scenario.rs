@@ -93,8 +93,8 @@ async fn run() -> Result<(), Error> {
         if last.replace(connected) != Some(connected) {
             println!("connected {connected}");
         }
-        let topic = env::var("TOPIC").unwrap_or_default();
-        if member.guard(&topic, KeyHash::Murmur2.partition(b"acme", 1)).is_some() {
+        let acme = KeyHash::Murmur2.partition(b"acme", 1);
+        if member.assignment().iter().any(|guard| guard.partition().partition == acme) {
             println!("owns 0");
         }
         tokio::time::sleep(POLL).await;

@@ -17,6 +17,7 @@ pub(crate) struct Settings {
     pub credentials: Credentials,
     pub token_file: Option<PathBuf>,
     pub cluster: Option<String>,
+    pub trusts_one_address: bool,
     pub group: String,
     pub member_id: Option<String>,
     pub config: Config,
@@ -52,6 +53,7 @@ impl Settings {
             credentials: Credentials::default(),
             token_file: None,
             cluster: None,
+            trusts_one_address: false,
             group,
             member_id: None,
             config,
@@ -73,6 +75,9 @@ impl Settings {
         let mut http = HttpClient::new(self.nodes.clone(), &self.credentials)?.staying();
         if let Some(id) = &self.cluster {
             http = http.with_cluster(id)?;
+        }
+        if self.trusts_one_address {
+            http = http.trusting_one_address();
         }
         if let Some(path) = &self.token_file {
             http = http.with_token_file(path.clone())?;
@@ -97,6 +102,12 @@ impl<L> Builder<L> {
     /// switch to a restored or recreated cluster, which has a different id.
     pub fn cluster(mut self, id: impl Into<String>) -> Self {
         self.settings.cluster = Some(id.into());
+        self
+    }
+    /// For the built-in addresses of the `baton` command, of which only one may be in use.
+    #[doc(hidden)]
+    pub fn trust_one_address(mut self, on: bool) -> Self {
+        self.settings.trusts_one_address = on;
         self
     }
     /// The topics to subscribe to.

@@ -1,5 +1,15 @@
 //! The clock for leases, in nanoseconds. It never jumps and continues while the machine sleeps. On Unix
 //! it is the same for all processes of a machine. Simulations replace it.
+//!
+//! It stands still while a container is checkpointed, but the wall clock does not. So the wall
+//! clock's forward jumps count against leases too (`safety.md` 9).
+
+#[cfg(not(madsim))]
+mod wall;
+
+use std::{future::poll_fn, pin::pin, task::Poll};
+#[cfg(not(madsim))]
+pub use wall::{jumps, wall};
 
 /// Nanoseconds since an arbitrary fixed time.
 pub type Nanos = u64;
@@ -9,11 +19,38 @@ pub const MS: Nanos = 1_000_000;
 #[cfg(madsim)]
 thread_local! {
     static SOURCE: std::cell::Cell<Option<fn() -> Nanos>> = const { std::cell::Cell::new(None) };
+    static JUMPS: std::cell::Cell<fn() -> Nanos> = const { std::cell::Cell::new(|| 0) };
 }
 /// Sets the clock of the current thread. Each simulated host has its own, which may drift.
 #[cfg(madsim)]
 pub fn set_source(source: fn() -> Nanos) {
     SOURCE.set(Some(source));
+}
+
+/// Sets the source of [`jumps`] for the current thread.
+#[cfg(madsim)]
+pub fn set_jumps_source(source: fn() -> Nanos) {
+    JUMPS.set(source);
+}
+
+/// The sum of the wall clock's forward jumps.
+#[cfg(madsim)]
+pub fn jumps() -> Nanos {
+    JUMPS.get()()
+}
+
+/// Returns once [`jumps`] exceeds `counted`. It looks whenever it is polled.
+pub(crate) async fn jumped_beyond(counted: Nanos) {
+    let mut wakeups = pin!(async {
+        // In a simulation, the clock jumps only after a pause, when other timers are due.
+        if cfg!(madsim) {
+            std::future::pending::<()>().await;
+        }
+        loop {
+            tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+        }
+    });
+    poll_fn(|cx| if jumps() > counted { Poll::Ready(()) } else { wakeups.as_mut().poll(cx) }).await
 }
 
 /// The current time.

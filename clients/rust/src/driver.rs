@@ -5,6 +5,7 @@
 //! callback runs. It runs on the lease thread. The second task calls the listener (`callbacks.rs`)
 //! on the program's runtime. Aborting the tasks is equivalent to a crash of the member.
 
+mod leave;
 mod stalls;
 
 use crate::{
@@ -24,8 +25,7 @@ use crate::{
     offsets::Identity,
     random::entropy,
 };
-use baton_api_types::{Notice, NoticeCode, RequestField, code, hex128};
-use hyper::Method;
+use baton_api_types::{Notice, NoticeCode, RequestField, code};
 use std::{
     collections::VecDeque,
     future::Future,
@@ -45,8 +45,6 @@ use tokio::{
 const BATCH_PAUSE: Nanos = 20_000;
 /// How often the driver looks whether a stalled runtime runs again.
 const STALL_POLL: Nanos = 100 * MS;
-/// The longest time for leaving that the coordinator accepts.
-const LEAVING_MAX: Duration = Duration::from_secs(3_600);
 
 /// A request to leave the group: the time that the process can still work, and the channel for the
 /// result.
@@ -81,6 +79,8 @@ pub(crate) struct MemberDriver {
     pub refusal: Option<String>,
     pub stall_timeout: Option<Duration>,
     pub progress_timeout: Option<Duration>,
+    /// The value of [`clock::jumps`] that the state machine has counted.
+    pub counted_jumps: Nanos,
     pub pace: Pace,
     pub reporter: Reporter,
     pub stalls: stalls::StallReporter,
@@ -198,6 +198,7 @@ impl MemberDriver {
             let (pause, takes_batch) = (self.pause(now), now >= self.pace.next_batch);
             let is_leaving = matches!(departure, Some(Departure::Leave(_)));
             select! { biased;
+                () = clock::jumped_beyond(self.counted_jumps) => self.count_clock_jumps(),
                 Some(leave) = self.leaves.recv(), if !is_leaving => {
                     self.begin_leave(leave.within);
                     departure = Some(Departure::Leave(leave));
@@ -221,6 +222,14 @@ impl MemberDriver {
                 _ = sleep(pause) => {}
             }
         }
+    }
+
+    /// Earlier effects must have been carried out, because their times do not include the jumps.
+    fn count_clock_jumps(&mut self) {
+        let jumps = clock::jumps();
+        let jump = jumps - std::mem::replace(&mut self.counted_jumps, jumps);
+        self.machine.count_clock_jump(jump, clock::now());
+        self.carry_out_effects();
     }
 
     fn handle_response(&mut self, ticket: HeartbeatTicket, outcome: HeartbeatOutcome) {
@@ -255,18 +264,6 @@ impl MemberDriver {
         ];
         let next = others.into_iter().flatten().fold(machine, Nanos::min);
         Duration::from_nanos(next.saturating_sub(now).min(60_000 * MS))
-    }
-
-    fn begin_leave(&mut self, within: Duration) {
-        let ms = |time: Duration| time.min(LEAVING_MAX).as_millis() as u64;
-        if let Some(finish) = self.finish_timeout {
-            self.machine.hand_over(ms(within), ms(finish), clock::now());
-        } else if self.is_static() {
-            // If it said that it leaves, other members would get its partitions.
-            self.machine.leave();
-        } else {
-            self.machine.leave_within(ms(within), clock::now());
-        }
     }
 
     /// Handles all waiting reports. Returns the pause if the member has to step aside.
@@ -385,7 +382,7 @@ impl MemberDriver {
             match effect {
                 Effect::Lease { deadline } => {
                     s.emit(Event::Lease { at: clock::now(), deadline });
-                    s.table.renew(deadline);
+                    s.table.renew(deadline.saturating_add(self.counted_jumps));
                 }
                 Effect::Grant(granted) => {
                     // Emit grants before the partitions can be used, and stops after their use
@@ -418,7 +415,7 @@ impl MemberDriver {
                 Effect::Prepare(new) => drop(self.calls.send(ListenerCall::Prepare(new))),
                 Effect::Use(ids) => drop(self.calls.send(ListenerCall::Use(ids))),
                 Effect::Discard(ids) => drop(self.calls.send(ListenerCall::Discard(ids))),
-                Effect::Cap(granted, at) => s.table.cap(&granted, at),
+                Effect::Cap(granted, at) => s.table.cap(&granted, at + self.counted_jumps),
                 Effect::IncarnationChanged { member_id, incarnation } => {
                     s.offsets.identity(|i| *i = Identity { member_id, incarnation, commit_seq: 0 })
                 }
@@ -444,43 +441,6 @@ impl MemberDriver {
         }
         self.context.connected_until.store(self.machine.deadline().unwrap_or(0), SeqCst);
         self.context.is_cut_off.store(self.machine.is_cut_off(), SeqCst);
-    }
-
-    /// After a static leave the member keeps its place for one session.
-    async fn send_leave(&mut self, is_static: bool) -> Result<(), Error> {
-        let m = &self.machine;
-        let path = format!(
-            "{}?incarnation={}&assignment_revision={}",
-            self.context.member_path(m.member_id()),
-            hex128(m.incarnation()),
-            m.seen()
-        );
-        let (http, limit) = (&self.context.http, self.leave_timeout);
-        let delete = async |path: &str| http.call(Method::DELETE, path, None, limit).await;
-        let result = match is_static {
-            true => match delete(&format!("{path}&static=true")).await {
-                // The assignment has just changed, so the member cannot keep its place.
-                Err(e) if e.code() == Some(code::STALE_LEAVE) => delete(&path).await,
-                result => result,
-            },
-            false => delete(&path).await,
-        };
-        match result {
-            Ok(_) => Ok(()),
-            // The member is not in the group, for example because an earlier attempt succeeded.
-            Err(Error::Refused(p))
-                if [
-                    code::UNKNOWN_GROUP,
-                    code::UNKNOWN_MEMBER,
-                    code::FENCED_INCARNATION,
-                    code::STALE_LEAVE,
-                ]
-                .contains(&p.code.as_str()) =>
-            {
-                Ok(())
-            }
-            Err(e) => Err(e),
-        }
     }
 }
 

@@ -21,7 +21,8 @@ pub enum Event {
         at: Nanos,
         reason: StopReason,
     },
-    /// The lease is renewed. Without another renewal it expires at `deadline`.
+    /// The lease is renewed, or a jump of the wall clock has shortened it. Without a renewal it
+    /// expires at `deadline`.
     Lease {
         at: Nanos,
         deadline: Nanos,

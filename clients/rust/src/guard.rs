@@ -135,6 +135,8 @@ struct Lease {
     group: String,
     /// The process that owns the partitions. A child made by `fork` owns none.
     process: u32,
+    /// As with the caps, it is compared with the clock plus the wall clock's jumps. A jump thus
+    /// counts even before the driver has noticed it.
     deadline: AtomicU64,
     /// Whether the deadline ends the use; see `Config::self_fencing`.
     fences: bool,
@@ -196,7 +198,7 @@ impl Guard {
         // Read the deadline before `stopped`. When a lease expires, the cells are stopped before a
         // later join moves the deadline, so a check that sees the new deadline also sees `stopped`.
         let (deadline, cap) = (self.lease.deadline.load(SeqCst), self.cell.cap.load(SeqCst));
-        let now = clock::now();
+        let now = clock::now().saturating_add(clock::jumps());
         if self.lease.fences && now >= deadline {
             // The driver may be accepting a renewal at this moment. It then gives the grant up.
             self.cell.stopped.store(true, SeqCst);
@@ -359,9 +361,11 @@ impl Guard {
             None => format!("{group}/{}", self.partition),
         }
     }
-    /// When the permission expires unless it is renewed, in nanoseconds of CLOCK_BOOTTIME.
+    /// When the permission expires unless it is renewed, in nanoseconds of CLOCK_BOOTTIME. A
+    /// forward jump of the wall clock makes it earlier.
     pub fn deadline(&self) -> Nanos {
-        self.lease.deadline.load(SeqCst).min(self.cell.cap.load(SeqCst))
+        let deadline = self.lease.deadline.load(SeqCst).min(self.cell.cap.load(SeqCst));
+        deadline.saturating_sub(clock::jumps())
     }
     /// An offset to commit under this grant's fencing token.
     pub fn offset(&self, offset: i64) -> Offset {

@@ -4,6 +4,7 @@ use crate::{
     admin::read,
     clock,
     context::MemberContext,
+    event::Event,
     http::{Failure, Outgoing, Replacement, Reply, RequestKind},
     machine::{HeartbeatOutcome, MemberStateMachine, OutgoingHeartbeat},
 };
@@ -22,8 +23,14 @@ pub(crate) async fn send(
     };
     let request = Outgoing::new(Method::POST, &path, Some(body));
     let limit = Duration::from_millis(heartbeat.timeout_ms.saturating_add(heartbeat.body.wait_ms));
-    http.choose_cluster().await;
-    http.recheck_cluster();
+    if let Err(survey) = http.choose_cluster().await {
+        let text = survey.to_string();
+        // A cluster that is merely down or forming needs nobody's attention.
+        if context.log.failure(&text, &text) && !survey.clusters().is_empty() {
+            context.emit(Event::Notice { at: clock::now(), text });
+        }
+        return HeartbeatOutcome::NoAnswer;
+    }
     http.take_warnings().into_iter().for_each(|text| context.notice(text));
     let token = http.authorization();
     let response = if heartbeat.hedged {

@@ -14,6 +14,7 @@ mod replacement;
 mod retry_after;
 #[cfg(madsim)]
 pub mod sim_intercept;
+mod survey;
 mod tickets;
 mod token;
 
@@ -23,6 +24,7 @@ pub(crate) use failure::Failure;
 pub use hyper::Method;
 pub use read::Freshness;
 pub(crate) use replacement::Replacement;
+pub use survey::Survey;
 
 use crate::{credentials::Credentials, error::Error};
 use baton_security::{ClientTls, ClientTlsFiles};
@@ -266,7 +268,7 @@ impl HttpClient {
         attempt_timeout: Duration,
         limit: Duration,
     ) -> Result<Reply, Error> {
-        self.choose_cluster().await;
+        let limit = self.wait_for_cluster(limit).await?;
         let mut attempts = Attempts::new(self.selector().in_turn(), &request, limit);
         attempts.attempt_timeout = attempt_timeout;
         if self.selector().is_rejected {

@@ -34,12 +34,15 @@ impl Log {
         self.write(Level::ERROR, text);
     }
 
-    /// Logs why a heartbeat failed, unless a cause with this key is logged already.
-    pub fn failure(&self, key: &str, text: &str) {
+    /// Logs why a heartbeat failed, unless a cause with this key is logged already. Returns whether
+    /// it was logged.
+    pub fn failure(&self, key: &str, text: &str) -> bool {
         let mut causes = self.causes.lock().unwrap_or_else(PoisonError::into_inner);
-        if causes.len() < CAUSES_MAX && causes.insert(key.into()) {
+        let is_new = causes.len() < CAUSES_MAX && causes.insert(key.into());
+        if is_new {
             self.warn(&format!("a heartbeat failed, retrying: {text}"));
         }
+        is_new
     }
     /// A heartbeat has succeeded.
     pub fn success(&self) {

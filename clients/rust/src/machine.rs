@@ -23,7 +23,7 @@ pub use effect::{Callback, Effect, StopReason};
 pub use upcoming::{Preparation, PreparationId};
 
 use crate::{
-    clock::{MS, Nanos},
+    clock::Nanos,
     partition::{Granted, Partition},
 };
 use baton_api_types::{HeartbeatRequest, HeartbeatResponse, Problem, code};
@@ -136,6 +136,8 @@ pub struct MemberStateMachine {
     /// 0 before the first response.
     lease_ms: u64,
     in_flight: Option<HeartbeatTicket>,
+    /// How far the wall clock has jumped since the last heartbeat was sent.
+    jumped_in_flight: Nanos,
     last_ticket: u64,
     /// When the next heartbeat is due.
     due: Nanos,
@@ -178,6 +180,7 @@ impl MemberStateMachine {
             interval_ms: DEFAULT_INTERVAL_MS,
             lease_ms: 0,
             in_flight: None,
+            jumped_in_flight: 0,
             last_ticket: 0,
             due: 0,
             failures: 0,
@@ -317,7 +320,7 @@ impl MemberStateMachine {
     }
 
     fn accepted(&mut self, ticket: HeartbeatTicket, r: HeartbeatResponse, now: Nanos) {
-        let own_deadline = ticket.sent_at.saturating_add(r.lease_ms.saturating_mul(MS));
+        let own_deadline = self.deadline_of(ticket, r.lease_ms);
         let late = self.config.self_fencing && now >= own_deadline;
         let is_newer = r.assignment_revision > self.seen;
         // A newer revision must come with its assignment. A response without it is not valid.

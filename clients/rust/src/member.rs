@@ -1,4 +1,4 @@
-//! The public interface of a group member: build it, get guards, commit offsets, leave.
+//! The public interface of a group member: build it, list its guards, commit offsets, leave.
 
 pub use crate::{
     builder::Builder,
@@ -23,7 +23,6 @@ use crate::{
     member_id,
     offsets::{Identity, Offsets},
     panics::catch,
-    partition::Partition,
     random::entropy,
 };
 use baton_api_types::{CommitResult, CommittedOffset, KEYS_TOPIC, KeysChangeResponse};
@@ -88,6 +87,7 @@ impl<L: Listener> Builder<L> {
             refusal: None,
             stall_timeout,
             progress_timeout: s.progress_timeout,
+            counted_jumps: clock::jumps(),
             pace: Pace::default(),
             stalls: Default::default(),
             reporter: Reporter::default(),
@@ -200,7 +200,7 @@ impl Member {
     }
     /// Whether the member is in the group with a valid lease.
     pub fn connected(&self) -> bool {
-        clock::now() < self.context.connected_until.load(SeqCst)
+        clock::now() < self.context.connected_until.load(SeqCst).min(self.context.table.deadline())
     }
     /// Whether the member is [`connected`](Self::connected) and able to take partitions, for a
     /// readiness probe.
@@ -241,19 +241,11 @@ impl Member {
             reason.ok().and_then(|reason| reason.clone()).unwrap_or(EndReason::Dropped)
         }
     }
-    /// The guard of a partition, if the member owns it now and `on_assigned` has returned, or
-    /// `work` has its prepared state. As with [`key_guard`](Self::key_guard), a release does not
-    /// wait for the caller.
-    pub fn guard(&self, topic: &str, partition: i32) -> Option<Guard> {
-        self.context.table.guard(&Partition::new(topic, partition))
-    }
-    /// The guard of a key, if the member owns it now with a valid lease and has not been asked to
-    /// release it.
+    /// Whether the member owns the key now with a valid lease, and has not been asked to release it.
     ///
-    /// A release does not wait for the caller, so the next owner can start while the guard is in
-    /// use. To serve requests, use a [`Service`](crate::Service).
-    pub fn key_guard(&self, key: &str) -> Option<Guard> {
-        self.context.table.key_guard(key).filter(Guard::is_kept)
+    /// The answer can be outdated at once. To serve requests, use a [`Service`](crate::Service).
+    pub fn owns(&self, key: &str) -> bool {
+        self.context.table.key_guard(key).is_some_and(|guard| guard.is_kept())
     }
     /// [`Admin::add_keys`] for the member's group.
     pub async fn add_keys<S: Into<String>>(
@@ -275,7 +267,9 @@ impl Member {
     pub fn admin(&self) -> Admin {
         Admin::over(self.context.offsets.http.clone())
     }
-    /// The guards of all partitions that the member currently owns; see [`guard`](Self::guard).
+    /// The guards of all partitions that the member owns now, for a status page. A partition is
+    /// listed once `on_assigned` has returned, or `work` has its prepared state. A release does not
+    /// wait for the caller.
     pub fn assignment(&self) -> Vec<Guard> {
         self.context.table.guards()
     }

@@ -196,7 +196,7 @@ impl Grant {
     fn read_deadlines(&mut self) -> Option<Deadlines> {
         let is_killing = self.state.borrow_and_update().is_killing;
         // The check comes second, because a lost guard shows the deadlines of later memberships.
-        self.deadlines.renew(self.guard.deadline());
+        self.deadlines.renew(|| self.guard.deadline());
         if !self.is_wanted() {
             self.deadlines.terminate = 0;
         }

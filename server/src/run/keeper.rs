@@ -53,24 +53,29 @@ pub(super) struct Deadlines {
     pub terminate: Nanos,
     /// When everything must be dead.
     pub lease: Nanos,
+    /// The same on the wall clock, which alone advances while a container is checkpointed.
+    wall_lease: Nanos,
 }
 
 impl Deadlines {
     /// Follows the lease. SIGTERM is due when a fifth of its time remains.
-    pub fn renew(&mut self, lease: Nanos) {
+    pub fn renew(&mut self, read_lease: impl FnOnce() -> Nanos) {
+        // In this order, a jump between the readings cannot lengthen the lease.
+        let (wall, lease) = (clock::wall(), read_lease());
         if lease != self.lease {
-            let notice = (lease.saturating_sub(clock::now()) / 5).max(KILL_MARGIN);
-            *self = Deadlines { terminate: lease.saturating_sub(notice), lease };
+            let left = lease.saturating_sub(clock::now());
+            let terminate = lease.saturating_sub((left / 5).max(KILL_MARGIN));
+            *self = Deadlines { terminate, lease, wall_lease: wall.saturating_add(left) };
         }
     }
 
-    pub fn encode(self) -> [u8; 16] {
-        (u128::from(self.terminate) << 64 | u128::from(self.lease)).to_ne_bytes()
+    pub fn encode(self) -> Vec<u8> {
+        [self.terminate, self.lease, self.wall_lease].map(Nanos::to_ne_bytes).concat()
     }
 
-    fn decode(bytes: [u8; 16]) -> Deadlines {
-        let both = u128::from_ne_bytes(bytes);
-        Deadlines { terminate: (both >> 64) as Nanos, lease: both as Nanos }
+    fn decode(words: [[u8; 8]; 3]) -> Deadlines {
+        let [terminate, lease, wall_lease] = words.map(Nanos::from_ne_bytes);
+        Deadlines { terminate, lease, wall_lease }
     }
 }
 
@@ -136,7 +141,10 @@ fn run(socket: &UnixStream, settings: Settings, mut args: ArgsOs) -> io::Result<
     let mut keeper = Keeper {
         socket,
         signals: SignalQueue::new(&FORWARDED)?,
-        timer: facilities.timer.then(KillTimer::new).transpose()?,
+        timers: match facilities.timer {
+            true => Some((KillTimer::on_boot_clock()?, KillTimer::on_wall_clock()?)),
+            false => None,
+        },
         tripwire: facilities.tripwire.then(Tripwire::new).transpose()?,
         deadlines: Deadlines::default(),
     };
@@ -202,7 +210,8 @@ impl Processes {
 struct Keeper<'a> {
     socket: &'a UnixStream,
     signals: SignalQueue,
-    timer: Option<KillTimer>,
+    /// On the boot clock and on the wall clock.
+    timers: Option<(KillTimer, KillTimer)>,
     tripwire: Option<Tripwire>,
     deadlines: Deadlines,
 }
@@ -210,16 +219,19 @@ struct Keeper<'a> {
 impl Keeper<'_> {
     /// Reads the newest deadlines. Returns false if the command must be killed immediately.
     fn receive(&mut self) -> bool {
-        let mut bytes = [0; 16];
+        let mut words = [[0; 8]; 3];
         loop {
-            match self.socket.read(&mut bytes) {
-                Ok(16) => self.deadlines = Deadlines::decode(bytes),
+            match self.socket.read(words.as_flattened_mut()) {
+                Ok(24) => self.deadlines = Deadlines::decode(words),
                 Err(e) if e.kind() == ErrorKind::WouldBlock => break,
                 _ => return false,
             }
         }
-        let lease = self.deadlines.lease;
-        clock::now() < lease && self.timer.as_ref().is_none_or(|timer| timer.set(lease).is_ok())
+        let Deadlines { lease, wall_lease, .. } = self.deadlines;
+        let arm = |(boot, wall): &(KillTimer, KillTimer)| boot.set(lease).and(wall.set(wall_lease));
+        clock::now() < lease
+            && clock::wall() < wall_lease
+            && self.timers.as_ref().is_none_or(|timers| arm(timers).is_ok())
     }
 
     /// Returns when whatever is left must be killed.
@@ -275,8 +287,8 @@ impl Keeper<'_> {
             Some(tripwire) => drop(tripwire),
             None => sys::signal_group(command, Signal::KILL),
         }
-        // From here on, the timer could only interrupt the sweep.
-        drop(self.timer);
+        // From here on, the timers could only interrupt the sweep.
+        drop(self.timers);
         while sys::reap(|_, _| {}) {
             sys::list_children().unwrap_or_default().into_iter().for_each(tree::kill);
             self.signals.wait(None, SWEEP_INTERVAL);

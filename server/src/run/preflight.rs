@@ -84,7 +84,7 @@ fn adopt_orphan() -> io::Result<()> {
 }
 
 fn die_by_timer() -> io::Result<()> {
-    let timer = KillTimer::new()?;
+    let timer = KillTimer::on_boot_clock()?;
     timer.set(clock::now().saturating_add(MS))?;
     sleep(PROBE_TIMEOUT);
     Ok(())

@@ -123,12 +123,13 @@ async fn supervise(options: &Options, handler: &Arc<Handler>) -> Result<ExitCode
 }
 
 async fn join(options: &Options, handler: &Arc<Handler>) -> Result<Member, Failure> {
-    let Options { servers, security, .. } = options;
+    let (servers, security) = (servers::or_built_in(&options.servers), &options.security);
     let credentials = security.credentials()?;
-    let http = HttpClient::new(servers.clone(), &credentials)?;
+    let http = HttpClient::new(servers.clone(), &credentials)?.trusting_one_address();
     let max_keys = (!handler.is_singleton).then_some(options.max_keys);
     let (owned, count) = watch::channel(0);
     let mut builder = Member::builder(servers, &handler.group)
+        .trust_one_address(options.servers.is_empty())
         .credentials(credentials)
         .long_poll(LONG_POLL)
         .rebalance_timeout(options.stop_timeout + RELEASE_TIMEOUT)

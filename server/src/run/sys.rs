@@ -158,12 +158,21 @@ pub fn start_session(tripwire: Option<&Tripwire>) -> io::Result<()> {
 pub struct KillTimer(libc::timer_t);
 
 impl KillTimer {
-    pub fn new() -> io::Result<KillTimer> {
+    pub fn on_boot_clock() -> io::Result<KillTimer> {
+        KillTimer::new(libc::CLOCK_BOOTTIME)
+    }
+
+    /// It also fires when the wall clock jumps past its time.
+    pub fn on_wall_clock() -> io::Result<KillTimer> {
+        KillTimer::new(libc::CLOCK_REALTIME)
+    }
+
+    fn new(clock: libc::clockid_t) -> io::Result<KillTimer> {
         // SAFETY: zeroes are valid for both types, and the pointers are valid during the call.
         unsafe {
             let (mut event, mut timer): (libc::sigevent, libc::timer_t) = zeroed();
             (event.sigev_notify, event.sigev_signo) = (libc::SIGEV_SIGNAL, libc::SIGKILL);
-            check(libc::timer_create(libc::CLOCK_BOOTTIME, &mut event, &mut timer))?;
+            check(libc::timer_create(clock, &mut event, &mut timer))?;
             Ok(KillTimer(timer))
         }
     }

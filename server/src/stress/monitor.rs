@@ -175,7 +175,7 @@ async fn get(
         Err(error) => return (Err(error), None),
     };
     let reply = client.call(Method::GET, path, None, TIMEOUT).await;
-    (reply, client.choose_cluster().await)
+    (reply, client.cluster())
 }
 
 async fn observe(addresses: &[String], credentials: &Credentials) -> Observation {

@@ -1,4 +1,4 @@
-//! Mistakes while a cluster forms or grows.
+//! How a cluster forms, and mistakes while it forms or grows.
 
 use super::*;
 
@@ -40,4 +40,37 @@ fn nodes_without_a_vote_cannot_stop_the_only_voter() {
     });
     assert!(dir.run(&["keys", "add", "billing", "acme", "--servers", &http], &[]).0);
     assert!(voter.0.stop().success());
+}
+
+#[test]
+fn only_a_new_cluster_waits_and_reports_work_meanwhile() {
+    let dir = Dir::new("new-cluster");
+    let [http, peer] = addresses();
+    let start = |wait: &str| {
+        let own = format!("--node-id 1 --data d --http {http} --peers 1={peer}");
+        Node::with_options(&dir, &format!("{own} --new-cluster-wait-ms {wait}"))
+    };
+    let waits = || dir.log().matches("waits for that cluster's leases").count();
+    // An interrupted wait starts over.
+    for starts in 1..=2 {
+        let _node = start("1800000");
+        eventually("the node waits", || waits() == starts);
+    }
+    let node = start("1800000");
+    eventually("the node waits", || waits() == 3 && dir.log().contains("wait_s=1800"));
+    let servers = format!("{},{http}", reserve_address());
+    for command in ["health", "cluster", "status"] {
+        for (format, part) in [("-otable", "NODE"), ("-ojson", "\"nodes\"")] {
+            let (_, printed) = dir.run(&[command, format, "--servers", &servers], &[]);
+            assert!(printed.contains(part), "{command}: {printed}");
+        }
+    }
+    assert!(!dir.log().contains("cluster created"));
+    drop(node);
+
+    let mut node = start("100");
+    wait_ready(&http);
+    assert!(node.0.stop().success());
+    let _node = start("1800000");
+    wait_ready(&http);
 }

@@ -1,5 +1,6 @@
 //! A node with real files, as an operator sets it up.
 
+mod addresses;
 mod commands;
 mod dev;
 mod files;

@@ -46,13 +46,14 @@ usage: cluster-sim COMMAND
     const BUG_SEEDS: u64 = 10_000;
     /// The fault that exposes each seeded bug. The search runs only the seeds that repeat this
     /// fault, which are about one in a hundred. For a bug without a row, it runs all seeds.
-    const EXPOSED_BY: [(u8, &str); 12] = [
+    const EXPOSED_BY: [(u8, &str); 13] = [
         (7, "leader disconnected after a transfer"),
         (11, "voter loses power after its vote"),
         (12, "power loss while the disks of followers lag"),
         (30, "follower restarted under a lease"),
         (81, "power loss between the steps of a checkpoint"),
         (85, "member disconnected at the clock bound"),
+        (254, "member checkpointed"),
         (94, "forwarded request without a response"),
         (134, "leader removed from the voters under load"),
         (241, "sick node: slow links"),

@@ -312,6 +312,11 @@ pub static FAULTS: &[Fault] = &[
         member: draw.any(),
         ms: draw.long(),
     }),
+    row(Member, "member checkpointed", 10, |draw| Step::CheckpointMember {
+        member: draw.any(),
+        ms: draw.long(),
+    })
+    .single(3),
     row(Member, "member with a stopped clock", 10, |draw| Step::StopClock {
         member: draw.any(),
         ms: draw.plan.session_ms * 3,

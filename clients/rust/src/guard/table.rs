@@ -2,7 +2,7 @@
 
 use super::{Cell, Guard, Lease, OffsetStore, Stalls};
 use crate::{
-    clock::Nanos,
+    clock::{self, Nanos},
     keys::KeyNames,
     meter::{Metering, Rates},
     offsets::Offsets,
@@ -83,6 +83,11 @@ impl Table {
         let all = cells.iter().map(|(p, cell)| (p, cell.open.load(SeqCst), cell.meter.take(now)));
         all.filter(|(_, is_open, _)| *is_open).map(|(p, _, rates)| (p.clone(), rates)).collect()
     }
+    /// When the lease expires.
+    pub fn deadline(&self) -> Nanos {
+        self.lease.deadline.load(SeqCst).saturating_sub(clock::jumps())
+    }
+    /// `deadline` includes the wall clock's jumps that the driver has counted.
     pub fn renew(&self, deadline: Nanos) {
         self.lease.deadline.store(deadline, SeqCst);
     }

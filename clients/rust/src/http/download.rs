@@ -40,7 +40,7 @@ impl HttpClient {
     /// Starts to read a response of any size. Retries as [`call`](Self::call) until a node starts
     /// to respond.
     pub async fn download(&self, path: &str, limit: Duration) -> Result<Download, Error> {
-        self.choose_cluster().await;
+        let limit = self.wait_for_cluster(limit).await?;
         let request = Outgoing::new(Method::GET, path, None);
         let mut attempts = Attempts::new(self.selector().in_turn(), &request, limit);
         loop {

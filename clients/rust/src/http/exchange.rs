@@ -123,7 +123,6 @@ impl HttpClient {
         request: &Outgoing,
         is_sent: &AtomicBool,
     ) -> Result<(Sender, Parts, Incoming), Failure> {
-        self.check_not_outvoted(address)?;
         let mut builder = hyper::Request::builder();
         if let Some(ticket) = &request.ticket {
             builder = builder.header(baton_api_types::TICKET_HEADER, ticket);

@@ -76,9 +76,9 @@ impl Failure {
     pub fn lost(address: &Address, e: impl Display) -> Failure {
         Failure { is_uncertain: true, ..Failure::not_sent(address, e) }
     }
-    fn what(self) -> String {
-        match self.error {
-            Error::Unreachable(what) => what,
+    pub(super) fn what(&self) -> String {
+        match &self.error {
+            Error::Unreachable(what) => what.clone(),
             error => error.to_string(),
         }
     }

@@ -1,94 +1,53 @@
 //! Which cluster a client belongs to (`safety.md` 38).
 //!
 //! An address can lead to another cluster, for example after it was reused. So a client chooses one
-//! cluster and names it in every request, and nodes of other clusters refuse these requests. A
-//! node whose cluster is still forming names no cluster, and is accepted.
-//!
-//! If most addresses were silent, the choice may be wrong, so a member asks again. If most then name
-//! another cluster, it uses only those addresses, and so finds its cluster replaced.
+//! cluster and names it in every request, and nodes of other clusters refuse these requests. With
+//! several addresses a [`Survey`](super::Survey) chooses it, and with one, the first response that
+//! names a cluster. A node whose cluster is still forming names none, and is accepted.
 
 use super::{
-    HttpClient, Method, Outgoing,
+    HttpClient,
     failure::Failure,
     nodes::Address,
     replacement::{Replacement, Sightings},
 };
 use crate::{
-    clock::{self, MS, Nanos},
+    clock::{self, Nanos},
     error::Error,
 };
 use baton_api_types::{CLUSTER_HEADER, Problem, code, hex128, parse_hex128};
-use futures_util::future::join_all;
 use hyper::{header::HeaderValue, http::response::Parts};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    sync::{MutexGuard, PoisonError},
 };
-
-/// How long the first request waits for the addresses to name their clusters.
-const SURVEY_TIMEOUT: Duration = Duration::from_millis(500);
-const RECHECK_INTERVAL: Nanos = 2_000 * MS;
-/// An address that stays silent for longer may be out of use, and later be given to another cluster.
-const RECHECK_PERIOD: Nanos = 300_000 * MS;
 
 #[derive(Default)]
 pub(super) struct Identity {
     /// The user's addresses, each one once.
     given: Vec<Address>,
-    cluster: Option<u128>,
+    pub cluster: Option<u128>,
     /// The user has named the cluster.
     is_pinned: bool,
     /// Only [`HttpClient::follow_majority`] moves the client to another cluster.
     stays: bool,
-    /// A node has responded, so the time for a survey is over.
-    has_response: bool,
+    needs_survey: bool,
+    /// One address that names a cluster is enough for the survey.
+    trusts_one: bool,
     /// The addresses that have named another cluster since this one last served a request.
     votes: BTreeMap<Address, u128>,
     /// The other cluster that each address has named last, and whether the user has been told.
     foreign: BTreeMap<Address, (u128, bool)>,
     sightings: Sightings,
     stays_until: Nanos,
-    /// When to repeat the survey, while fewer than half of the addresses have named the cluster.
-    recheck_at: Nanos,
-    recheck_until: Nanos,
-    /// The majority that has named another cluster in a survey, if there is one.
-    outvoted_by: Vec<Address>,
 }
 
 impl Identity {
     pub fn new(addresses: &[Address]) -> Identity {
         let is_first = |(i, a): &(usize, &Address)| !addresses[..*i].contains(a);
-        let given = addresses.iter().enumerate().filter(is_first).map(|(_, a)| a.clone()).collect();
-        Identity { given, ..Identity::default() }
-    }
-
-    /// Takes the cluster that most addresses lead to; in a tie, that of the earliest one.
-    fn choose(&mut self, answers: &[(Address, Option<u128>)]) {
-        if self.cluster.is_none() {
-            self.recheck_until = clock::now().saturating_add(RECHECK_PERIOD);
-        }
-        let count = |id: &Option<u128>| answers.iter().filter(|(_, named)| named == id).count();
-        let Some(chosen) = answers.iter().rev().map(|(_, id)| *id).max_by_key(count) else {
-            return;
-        };
-        if !std::mem::replace(&mut self.has_response, true) {
-            self.cluster = chosen;
-        }
-        for (address, named) in answers {
-            if let Some(named) = named.filter(|id| self.cluster.is_some_and(|own| own != *id)) {
-                self.record_foreign(address, named);
-            }
-        }
-        if self.cluster.is_none() {
-            return;
-        }
-        if 2 * count(&self.cluster) >= self.given.len() {
-            self.recheck_until = 0;
-        } else if chosen.is_some() && 2 * count(&chosen) > self.given.len() {
-            let majority = answers.iter().filter(|(_, named)| *named == chosen);
-            self.outvoted_by = majority.map(|(address, _)| address.clone()).collect();
-        }
+        let given: Vec<Address> =
+            addresses.iter().enumerate().filter(is_first).map(|(_, a)| a.clone()).collect();
+        Identity { needs_survey: given.len() > 1, given, ..Identity::default() }
     }
 
     fn record_foreign(&mut self, address: &Address, named: u128) {
@@ -108,7 +67,6 @@ impl Identity {
         self.cluster = Some(new);
         self.votes.clear();
         self.foreign.clear();
-        self.outvoted_by.clear();
         Some(new)
     }
 
@@ -119,7 +77,7 @@ impl Identity {
 }
 
 impl HttpClient {
-    fn identity(&self) -> MutexGuard<'_, Identity> {
+    pub(super) fn identity(&self) -> MutexGuard<'_, Identity> {
         self.identity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -130,7 +88,8 @@ impl HttpClient {
             Error::Invalid(format!("{id:?} is not a cluster id: {expected}"))
         })?;
         let mut identity = self.identity();
-        (identity.cluster, identity.is_pinned, identity.has_response) = (Some(cluster), true, true);
+        (identity.cluster, identity.is_pinned, identity.needs_survey) =
+            (Some(cluster), true, false);
         drop(identity);
         Ok(self)
     }
@@ -142,60 +101,35 @@ impl HttpClient {
         self
     }
 
-    /// The id of the client's cluster. Before the first request, it asks all addresses.
-    pub async fn choose_cluster(&self) -> Option<String> {
-        let given = {
-            let identity = self.identity();
-            if identity.has_response || identity.given.len() == 1 {
-                return identity.cluster.map(hex128);
-            }
-            identity.given.clone()
-        };
-        // Boxed, because every request contains this future.
-        Box::pin(self.survey(given)).await;
+    /// Chooses a cluster even if only one address names it, for addresses that are mere guesses.
+    pub fn trusting_one_address(self) -> HttpClient {
+        self.identity().trusts_one = true;
+        self
+    }
+
+    /// Goes on without a successful survey, with this cluster or else the first that responds. Only
+    /// for a client that reports what it finds, and changes nothing.
+    pub fn assume_cluster(&self, id: Option<&str>) {
+        self.end_survey(id.and_then(parse_hex128));
+    }
+
+    /// The id of the client's cluster, once it has one.
+    pub fn cluster(&self) -> Option<String> {
         self.identity().cluster.map(hex128)
     }
 
-    /// Repeats the survey in the background, if that is due.
-    pub(crate) fn recheck_cluster(&self) {
+    /// None if the client needs no survey. Otherwise also whether one answer is enough.
+    pub(super) fn addresses_to_survey(&self) -> Option<(Vec<Address>, bool)> {
+        let identity = self.identity();
+        identity.needs_survey.then(|| (identity.given.clone(), identity.trusts_one))
+    }
+
+    /// Of concurrent surveys, the first one decides.
+    pub(super) fn end_survey(&self, cluster: Option<u128>) {
         let mut identity = self.identity();
-        let now = clock::now();
-        if identity.cluster.is_some()
-            && (identity.recheck_at..identity.recheck_until).contains(&now)
-        {
-            identity.recheck_at = now.saturating_add(RECHECK_INTERVAL);
-            let given = identity.given.clone();
-            let http = self.clone();
-            tokio::spawn(async move { http.survey(given).await });
+        if std::mem::take(&mut identity.needs_survey) {
+            identity.cluster = cluster;
         }
-    }
-
-    async fn survey(&self, given: Vec<Address>) {
-        let answers = join_all(given.into_iter().map(|address| self.ask(address))).await;
-        self.identity().choose(&answers.into_iter().flatten().collect::<Vec<_>>());
-    }
-
-    /// Fails if the address must not get a request.
-    pub(super) fn check_not_outvoted(&self, address: &Address) -> Result<(), Failure> {
-        let majority = &self.identity().outvoted_by;
-        if majority.is_empty() || majority.contains(address) {
-            return Ok(());
-        }
-        Err(Failure::not_sent(
-            address,
-            "it is not used, because most addresses lead to another cluster",
-        ))
-    }
-
-    /// The cluster that an address names, if a node responds there.
-    async fn ask(&self, address: Address) -> Option<(Address, Option<u128>)> {
-        // A client without a cluster takes that of the first response.
-        let blank =
-            HttpClient { token: None, identity: Arc::<Mutex<_>>::default(), ..self.clone() };
-        let health = Outgoing::new(Method::GET, "/healthz", None);
-        blank.send(&address, &health, SURVEY_TIMEOUT).await.ok().filter(|r| r.is_success())?;
-        let named = blank.identity().cluster;
-        Some((address, named))
     }
 
     /// A text for each address that was found to lead to another cluster since the last call.
@@ -241,12 +175,8 @@ impl HttpClient {
     pub(super) fn check_cluster(&self, address: &Address, head: &Parts) -> Result<(), Failure> {
         let named = head.headers.get(CLUSTER_HEADER).and_then(|id| parse_hex128(id.to_str().ok()?));
         let mut identity = self.identity();
-        identity.has_response |= named.is_some() || head.status.is_success();
         let Some(named) = named else { return Ok(()) };
         if *identity.cluster.get_or_insert(named) == named {
-            if identity.outvoted_by.contains(address) {
-                identity.outvoted_by.clear();
-            }
             identity.foreign.remove(address);
             identity.votes.remove(address);
             if head.status.is_success() {

@@ -36,7 +36,10 @@ impl HttpClient {
     /// asks the other addresses for a better one. An error can be outdated too: the node may not
     /// know that something exists.
     pub async fn read(&self, path: &str, limit: Duration) -> (Result<Reply, Error>, Freshness) {
-        self.choose_cluster().await;
+        let limit = match self.wait_for_cluster(limit).await {
+            Ok(left) => left,
+            Err(error) => return (Err(error), Freshness::default()),
+        };
         let request = Outgoing::new(Method::GET, path, None);
         let mut attempts = Attempts::new(self.selector().in_turn(), &request, limit);
         loop {

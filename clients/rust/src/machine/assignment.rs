@@ -1,8 +1,8 @@
 //! Applying an assignment: grants, revocations and losses.
 
-use super::{Effect, MemberStateMachine, OwnedPartition, StopReason, Use};
+use super::{Effect, HeartbeatTicket, MemberStateMachine, OwnedPartition, StopReason, Use};
 use crate::{
-    clock::Nanos,
+    clock::{MS, Nanos},
     partition::{Granted, Partition},
 };
 use baton_api_types::{HeartbeatResponse, Owned, TopicPartitions};
@@ -17,6 +17,24 @@ impl MemberStateMachine {
     /// Treats the lease as expired, for example if the program saw it expire just before a renewal.
     pub fn lapse(&mut self, now: Nanos) {
         self.lose_all(StopReason::Lapsed, now, now, 0);
+    }
+
+    /// Counts a forward jump of the wall clock against the lease, and against nothing else. The
+    /// process may have been frozen for that long, so a heartbeat is due.
+    pub fn count_clock_jump(&mut self, jump: Nanos, now: Nanos) {
+        self.jumped_in_flight = self.jumped_in_flight.saturating_add(jump);
+        let caps = self.owned.values_mut().filter_map(|owned| owned.cap.as_mut());
+        caps.chain(&mut self.deadline).for_each(|end| *end = end.saturating_sub(jump));
+        self.effects.extend(self.deadline.map(|deadline| Effect::Lease { deadline }));
+        if self.deadline.is_some() || self.in_flight.is_some() {
+            self.report_news(now);
+        }
+    }
+
+    /// The end of the lease that the response to this heartbeat grants.
+    pub(super) fn deadline_of(&self, ticket: HeartbeatTicket, lease_ms: u64) -> Nanos {
+        let end = ticket.sent_at.saturating_add(lease_ms.saturating_mul(MS));
+        end.saturating_sub(self.jumped_in_flight)
     }
 
     /// Whether the member owns nothing but what the newest assignment contains.

@@ -55,7 +55,7 @@ impl MemberStateMachine {
             states,
             leaves: states && self.phase == Phase::Leaving && self.statements.works_until.is_some(),
         };
-        self.in_flight = Some(ticket);
+        (self.in_flight, self.jumped_in_flight) = (Some(ticket), 0);
         let timeout_ms = if self.lease_ms == 0 {
             self.config.request_timeout_ms
         } else {

@@ -1,9 +1,11 @@
 //! Tests with a lease of 1,000 ms and a heartbeat interval of 100 ms. All times are in ms.
 
+mod clock_jumps;
 mod schedule;
 mod statements;
 
 use super::*;
+use crate::clock::MS;
 use baton_api_types::{AssignedPartition, AssignedTopic, MemberState, TopicPartitions};
 
 fn machine_with(edit: impl FnOnce(&mut Config)) -> MemberStateMachine {

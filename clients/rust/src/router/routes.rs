@@ -86,7 +86,7 @@ pub(super) async fn follow(http: HttpClient, path: String, table: watch::Sender<
 }
 
 async fn poll(http: &HttpClient, path: &str, limit: Duration) -> Result<RoutesResponse, Error> {
-    http.choose_cluster().await;
+    http.choose_cluster().await?;
     let request = Outgoing::new(Method::GET, path.trim_end_matches(['?', '&']), None);
     match http.try_once(&request, limit, RequestKind::LongPoll).await {
         Ok(reply) if reply.is_success() => read(&reply),

@@ -1,6 +1,6 @@
 //! A listener that fails, and the end of a member.
 
-use crate::common::{self, Log, Reply, contains, no_content, ok, serve, wait_for};
+use crate::common::{self, Log, Reply, contains, listed, no_content, ok, serve, wait_for};
 use baton_client::{EndReason, Event, Guard, Listener, Member, Partition};
 use baton_testkit::eventually_async;
 use std::{
@@ -185,7 +185,7 @@ async fn a_partition_that_cannot_be_stopped_does_not_cost_the_others() {
     let (log, revoked) = (listener.log.clone(), Arc::<Mutex<BTreeSet<i32>>>::default());
     let member = start(listener, &revoked).await;
     wait_until_owned(&member, &log, &[0, 1, 2, 3]).await;
-    let guard = member.guard("t", 0).unwrap();
+    let guard = listed(&member, 0).unwrap();
     revoked.lock().unwrap().extend([0, 1]);
     wait_for(&log, "confirmed").await;
     assert!(guard.check().is_err());

@@ -1,6 +1,6 @@
 //! A member and a scripted server on loopback, with short leases.
 
-use crate::common::{self, Log, Reply, contains, no_content, ok, problem, serve, wait_for};
+use crate::common::{self, Log, Reply, contains, listed, no_content, ok, problem, serve, wait_for};
 use baton_client::{Event, Guard, Listener, Member, Partition, StopReason, clock};
 use baton_testkit::{PATIENCE, eventually_async, reserve_address};
 use serde_json::{Value, json};
@@ -62,7 +62,7 @@ impl Listener for LoggingListener {
 
 /// The guard of partition `number`, which exists soon after `on_assigned` has logged it.
 async fn guard(member: &Member, number: i32) -> Guard {
-    eventually_async("on_assigned has returned", async || member.guard("t", number)).await
+    eventually_async("on_assigned has returned", async || listed(member, number)).await
 }
 fn position(log: &[String], what: &str) -> usize {
     log.iter().position(|l| l.starts_with(what)).unwrap_or_else(|| panic!("no {what:?} in {log:?}"))
@@ -137,7 +137,7 @@ async fn a_member_joins_confirms_a_revocation_commits_and_leaves() {
     drop(revoking);
     wait_for(&log, r#"heartbeat 2 11 [{"partitions":[1],"topic":"t"}]"#).await;
     assert!(zero.check().is_err());
-    assert!(member.guard("t", 0).is_none());
+    assert!(listed(&member, 0).is_none());
     {
         let log = log.lock().unwrap();
         let (end, stop) = (position(&log, "revoked"), position(&log, "stopped t:0"));
@@ -202,13 +202,13 @@ async fn guards_exist_from_the_end_of_on_assigned_to_the_start_of_on_revoked() {
         .await
         .unwrap();
     wait_for(&log, "assigning true").await;
-    assert!(member.guard("t", 0).is_none() && member.assignment().is_empty());
+    assert!(listed(&member, 0).is_none() && member.assignment().is_empty());
     step.notify_one();
     let guard = guard(&member, 0).await;
     assert_eq!(member.assignment().len(), 1);
     revoke.store(true, SeqCst);
     wait_for(&log, "revoking true").await;
-    assert!(member.guard("t", 0).is_none() && member.assignment().is_empty());
+    assert!(listed(&member, 0).is_none() && member.assignment().is_empty());
     assert_eq!(guard.check(), Ok(5), "an existing guard is valid until on_revoked returns");
     step.notify_one();
     eventually_async("the guard is invalid", async || guard.check().is_err()).await;
@@ -429,7 +429,7 @@ async fn a_member_with_a_lease_at_risk_does_not_wait_for_silent_nodes() {
     // One unanswered heartbeat to the leader, then one hedged heartbeat to each node.
     assert!(silent() <= 4, "{seen:?}");
     sleep(Duration::from_millis(100)).await;
-    assert_eq!(member.guard("t", 0).unwrap().check(), Ok(5), "{seen:?}");
+    assert_eq!(listed(&member, 0).unwrap().check(), Ok(5), "{seen:?}");
     assert!(!log.lock().unwrap().iter().any(|l| l.starts_with("lost")));
 }
 

@@ -34,6 +34,7 @@ fn problem(code: &str) -> String {
 /// A node of a cluster that names `leader` in each response, and logs its requests.
 async fn node(cluster: &'static str, leader: Option<String>, log: Log) -> String {
     let headers = leader.map_or(String::new(), |l| format!("x-baton-leader: {l}\r\n"));
+    let headers = format!("x-baton-cluster: {}\r\n{headers}", cluster.repeat(32));
     serve_raw(move |r| {
         let has_token = r.headers.contains("authorization: bearer secret");
         log.lock().unwrap().push(format!("{} {has_token}", r.path));
@@ -319,7 +320,7 @@ async fn address_of(cluster: Arc<Mutex<char>>, log: Log) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_takes_the_cluster_of_most_addresses_and_only_a_command_never_leaves_it() {
+async fn a_client_ignores_a_stray_address_and_only_a_command_never_leaves_its_cluster() {
     let (log, clusters) = (Log::default(), [(); 3].map(|()| Arc::new(Mutex::new('0'))));
     let mut nodes = Vec::new();
     for cluster in &clusters {
@@ -332,15 +333,6 @@ async fn a_client_takes_the_cluster_of_most_addresses_and_only_a_command_never_l
         get(http).await.expect("a cluster serves it");
         log.lock().unwrap().last().and_then(|line| line.chars().last())
     };
-    for (digits, chosen, foreign) in [("aaa", 'a', 0), ("baa", 'a', 1), ("abc", 'a', 2)] {
-        lead_to(digits);
-        let http = client(nodes.clone());
-        assert_eq!(served_by(&http).await, Some(chosen), "{digits}");
-        assert_eq!((http.take_warnings().len(), http.take_warnings().len()), (foreign, 0));
-    }
-    lead_to("00b");
-    assert_eq!(served_by(&client(nodes.clone())).await, Some('0'), "most nodes name no cluster");
-
     lead_to("aaa");
     let (library, command) = (client(nodes.clone()), client(nodes.clone()).staying());
     let pinned = client(nodes.clone()).with_cluster(&"A".repeat(32)).unwrap();

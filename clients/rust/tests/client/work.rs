@@ -1,6 +1,6 @@
 //! One function for each partition, against a scripted server.
 
-use crate::common::{self, Log, Reply, contains, no_content, ok, serve, wait_for};
+use crate::common::{self, Log, Reply, contains, listed, no_content, ok, serve, wait_for};
 use baton_client::{Guard, ListenerError, Member, NotOwner, Router};
 use baton_testkit::PATIENCE;
 use serde_json::{Value, json};
@@ -106,7 +106,7 @@ async fn a_function_that_fails_three_times_gives_its_partition_up() {
     sleep(Duration::from_millis(200)).await;
     let count = |what: &str| log.lock().unwrap().iter().filter(|l| *l == what).count();
     assert_eq!((count("called for t:0"), count("called for t:1")), (3, 1));
-    assert!(member.guard("t", 0).is_none() && member.guard("t", 1).is_some());
+    assert!(listed(&member, 0).is_none() && listed(&member, 1).is_some());
 }
 
 /// A response that grants key number 0.
@@ -141,9 +141,10 @@ async fn a_number_passes_nothing_from_one_key_to_the_next() {
     wait_for(&log, "a/b/@t:1").await;
     assert_eq!(log.lock().unwrap()[0], r#"epoch 0: true "here:1" null"#);
     wait_for(&log, "epoch 1: null null null").await;
-    let guard = member.key_guard("t:1").unwrap();
+    let guard = member.assignment().into_iter().find(|g| g.key() == Some("t:1")).unwrap();
+    assert!(member.owns("t:1"));
     assert_eq!((guard.to_string(), guard.token()), ("t:1".into(), 6));
-    assert!(member.key_guard("c/100%").is_none());
+    assert!(!member.owns("c/100%"));
 }
 
 #[tokio::test]
@@ -229,12 +230,12 @@ async fn a_partition_has_a_guard_only_while_its_function_has_a_fresh_state() {
         .unwrap();
     for number in [1, 2] {
         wait_for(&log, &format!("load {number}")).await;
-        assert!(member.guard("t", 0).is_none());
+        assert!(listed(&member, 0).is_none());
         gate.add_permits(1);
         wait_for(&log, &format!("work {number}")).await;
     }
     wait_for(&log, "ended 1").await;
-    assert!(member.guard("t", 0).is_some() && !log.lock().unwrap().contains(&"ended 2".into()));
+    assert!(listed(&member, 0).is_some() && !log.lock().unwrap().contains(&"ended 2".into()));
     drop(member);
     wait_for(&log, "ended 2").await;
 }

@@ -72,6 +72,7 @@ pub fn heartbeat_response(
 pub async fn serve(script: impl Fn(&str, &str, &Value) -> Reply + Send + Sync + 'static) -> String {
     serve_raw(move |request| {
         let (status, headers, body) = script(&request.method, &request.path, &request.json())?;
+        let headers = format!("x-baton-cluster: {}\r\n{headers}", "a".repeat(32));
         let body = if body.is_null() { String::new() } else { body.to_string() };
         Some(http(status, &headers, &body))
     })
@@ -158,4 +159,10 @@ pub async fn read_request(
             Ok(n) => buffer.extend_from_slice(&chunk[..n]),
         }
     }
+}
+
+/// The guard of a partition of the topic `t`, if the member lists it.
+pub fn listed(member: &baton_client::Member, number: i32) -> Option<baton_client::Guard> {
+    let partition = baton_client::Partition::new("t", number);
+    member.assignment().into_iter().find(|guard| *guard.partition() == partition)
 }

@@ -120,3 +120,36 @@ fn a_singleton_restarts_after_a_late_renewal_and_after_a_lost_lease() {
     running(&worker);
     assert!(worker.stop().success());
 }
+
+/// After a checkpoint, only the wall clock has passed the deadline. The test plays the supervisor,
+/// because it cannot set that clock.
+#[test]
+fn the_kernel_kills_a_command_when_the_wall_clock_passes_its_deadline() {
+    use baton_client::clock::{self, MS};
+    use std::{io::Write, os::fd::OwnedFd, os::unix::net::UnixStream};
+
+    let dir = Dir::new("wall-clock");
+    let facilities = json!({"subreaper": true, "timer": true, "tripwire": true});
+    let settings = json!({"stop_timeout": 0, "stop_scope": "Group", "facilities": facilities, "huge_pages": 0});
+    // On a busy machine, the keeper can notice the deadline before it has set its timer.
+    let mut attempt = 0;
+    eventually("the timer fires", || {
+        attempt += 1;
+        let (mut socket, input) = UnixStream::pair().unwrap();
+        let mut send_wall_lease = |ms: u64| {
+            let far = clock::now() + 3_600_000 * MS;
+            let deadlines = [far, far, clock::wall() + ms * MS].map(u64::to_ne_bytes);
+            socket.write_all(&deadlines.concat()).unwrap();
+        };
+        send_wall_lease(3_600_000);
+        let arguments = ["--keeper", &settings.to_string(), "sh", "-c", SLEEPER];
+        let mut command = dir.baton(&arguments, &[("BATON_KEY", "job")]);
+        let log = dir.0.join(attempt.to_string());
+        let mut keeper = Process::start(command.stdin(OwnedFd::from(input)), &log);
+        let pid = started(&mut keeper, "job");
+        send_wall_lease(300);
+        let was_killed = keeper.wait().code().is_none();
+        eventually("the command dies", || !is_alive(pid));
+        was_killed
+    });
+}
