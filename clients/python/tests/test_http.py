@@ -15,14 +15,14 @@ OK = b"HTTP/1.1 200 OK\r\n"
 
 
 def serve(response):
-    """A server that answers one request in small pieces, or never. It ignores a survey."""
+    """A server that answers one request in small pieces, or never."""
     listener = socket.create_server(("127.0.0.1", 0))
 
     def answer():
         with listener:
-            while b"/healthz" in (connection := listener.accept()[0]).recv(65_536):
-                connection.close()
+            connection = listener.accept()[0]
         with connection:
+            connection.recv(65_536)
             if response is None:
                 connection.recv(1)
                 return
@@ -34,7 +34,7 @@ def serve(response):
 
 
 def request(*responses, seconds=30, hedged=False):
-    client = Client(Access([serve(response) for response in responses], None, None, None))
+    client = Client(Access([serve(response) for response in responses], cluster="0" * 32))
     task, ready = Task(client.request("GET", "/v1/x", None, seconds, hedged)), set()
     try:
         while task.step(ready) or not task.is_done:

@@ -88,6 +88,8 @@ class Access:
         cluster: str | None = None,
     ) -> None:
         self.cluster = _cluster_id(cluster or os.environ.get("BATON_CLUSTER", ""))
+        # A member, a router or a `Keys` has several HTTP clients, which share their choice here.
+        self.chosen_cluster: str | None = None
         if token and token_file:
             raise InvalidSetting("`token` and `token_file` are both set: use one of them")
         if not token and not token_file:

@@ -18,6 +18,7 @@ from ._log import log, printable
 from ._machine import Json
 from ._native import READ, Mailbox
 from ._requests import RETRY_SECONDS
+from ._survey import NoCluster
 from ._tasks import Task, sleep, wait_for_any
 
 T = TypeVar("T")
@@ -118,16 +119,32 @@ class Caller:
         self, client: Client, attempt: Attempt, timeout: float, attempt_seconds: float
     ) -> Json:
         end, cause = _clock.after(timeout), ""
+        await _choose_cluster(client, end)
         while (left := (end - _clock.now()) / _clock.SECOND) > 0:
             client.identity.follow_majority()
             if cluster := self._cluster():
-                client.identity.cluster, client.identity.needs_survey = cluster, False
+                client.identity.cluster = cluster
             try:
                 return await attempt(client, min(left, attempt_seconds), end)
             except NoAnswer as error:
                 cause = f": {error}"
             await sleep(min(RETRY_SECONDS, (end - _clock.now()) / _clock.SECOND))
         raise NoAnswer(f"no node responded within {timeout:.3g} s{cause}")
+
+
+async def _choose_cluster(client: Client, end: int) -> None:
+    """Repeats a failed survey until `end`."""
+    refusal = ""
+    while True:
+        try:
+            return await client.choose_cluster(end)
+        except NoCluster as error:
+            # A survey that was cut short says less than the one before it.
+            if not refusal or _clock.now() < end:
+                refusal = str(error)
+        await sleep(min(RETRY_SECONDS, (end - _clock.now()) / _clock.SECOND))
+        if _clock.now() >= end:
+            raise NoAnswer(refusal)
 
 
 def _close_all(idle: deque[tuple[int, Client]]) -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import re
 import ssl
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -20,18 +19,20 @@ from ._access import Access, Server
 from ._connection import Connection, Resolver, Socket, connect
 from ._errors import NoAnswer
 from ._identity import HEADER, Identity
-from ._tasks import first_success
+from ._survey import Answer, Survey
+from ._tasks import NEVER, Task, first_success, wait_for_any
 
 BODY_MAX = 64 << 20
 LINE_MAX = 64 << 10
 # Send a copy of an urgent request to the next server after this time.
 HEDGE_SECONDS = 0.15
-# How long the first request waits for the servers to name their clusters.
-SURVEY_SECONDS = 0.5
+# How long each server has to name its cluster.
+SURVEY_SECONDS = 3.0
 # How long a server that has failed is not followed as the leader.
 AVOID_SECONDS = 10.0
 # One address can lead to several nodes, so a rejected token gets at least this many attempts.
 TOKEN_ATTEMPTS = 8
+_NOT_HTTP = "the response is not HTTP. Does the address need https://?"
 # What tells Baton's responses from a proxy's JSON.
 _PROBLEM_FIELDS = {"code": str, "detail": str, "action": str, "retriable": bool}
 _RESULT_FIELDS = {
@@ -63,7 +64,7 @@ class Client:
         self._access = access
         self._servers = access.servers
         self._resolvers = {s: Resolver(s.host, s.port) for s in set(self._servers)}
-        self.identity = Identity(self._servers, access.cluster)
+        self.identity = Identity(access)
         self._turn = 0
         # All attempts of a request were rejected, and none has succeeded since.
         self._is_rejected = False
@@ -84,8 +85,7 @@ class Client:
 
         Raises `NoAnswer` with the cause, even if a proxy has answered in Baton's place.
         """
-        if self.identity.needs_survey:
-            await self.survey()
+        await self.choose_cluster()
         for _ in range(1 if self._is_rejected else max(len(self._servers), TOKEN_ATTEMPTS)):
             response = await self._attempt(method, path, body, seconds, hedged, ticket)
             if response.status != 401:
@@ -126,28 +126,53 @@ class Client:
         for inherited in self._sockets:
             inherited.close()
 
-    async def survey(self) -> None:
-        """Asks all servers for their cluster at the same time."""
-        answers: dict[Server, str | None] = {}
+    async def choose_cluster(self, end: int = NEVER) -> None:
+        """Surveys the servers, unless the cluster is known. Raises `NoCluster` by `end`."""
+        if not self.identity.needs_survey():
+            return
+        survey = Survey(self.identity.servers)
 
         async def ask(server: Server) -> None:
-            connection = await self._connect(server)
             try:
-                request = f"GET {server.prefix}/healthz HTTP/1.1\r\nhost: {server.netloc}\r\n\r\n"
-                await connection.write(request.encode("latin-1"))
-                with suppress(ValueError, IndexError):
-                    status, headers = await _read_head(connection)
-                    await _read_body(connection, status, headers)
-                    if status == 200:
-                        answers[server] = headers.get(HEADER)
-            finally:
-                connection.close()
-            raise OSError("so that `first_success` waits for the other servers")
+                attempt = partial(self._ask_for_cluster, server)
+                answer = await first_success([attempt], 0, _clock.after(SURVEY_SECONDS))
+            except OSError as error:
+                answer = Answer("failed", str(error))
+            survey.record(server, answer, _clock.now())
 
-        with suppress(OSError):
-            attempts = [partial(ask, server) for server in self.identity.servers]
-            await first_success(attempts, 0, _clock.after(SURVEY_SECONDS))
-        self.identity.choose(answers)
+        tasks = [Task(ask(server)) for server in self.identity.servers]
+        try:
+            while _clock.now() < (until := min(survey.ends_at, end)):
+                ready = await wait_for_any(tasks, until)
+                for task in tasks:
+                    if not task.is_done:
+                        task.step(ready)
+        finally:
+            for task in tasks:
+                task.cancel()
+        try:
+            self.identity.choose(survey.conclude(_clock.now()))
+        except NoAnswer:
+            for server in self.identity.servers:
+                self._disconnect(server)
+            raise
+
+    async def _ask_for_cluster(self, server: Server) -> Answer:
+        try:
+            connection = await self._connect(server)
+        except ssl.SSLCertVerificationError as error:
+            self._access.reload_ca()
+            raise OSError(f"{error}. Check `ca` or BATON_CA") from error
+        try:
+            request = f"GET {server.prefix}/healthz HTTP/1.1\r\nhost: {server.netloc}\r\n\r\n"
+            await connection.write(request.encode("latin-1"))
+            status, headers = await _read_head(connection)
+            await _read_body(connection, status, headers)
+        except (ValueError, IndexError) as error:
+            raise OSError(_NOT_HTTP) from error
+        finally:
+            connection.close()
+        return Answer("named", headers[HEADER]) if headers.get(HEADER) else Answer("unnamed")
 
     async def _connect(self, server: Server) -> Connection:
         tls = self._access.tls if server.tls else None
@@ -156,10 +181,6 @@ class Client:
     async def _send(
         self, server: Server, method: str, path: str, content: bytes, ticket: str | None
     ) -> Response:
-        if self.identity.is_outvoted(server):
-            raise NoAnswer(
-                f"{server.netloc}: it is not used, because most addresses lead to another cluster"
-            )
         lines = [
             f"{method} {server.prefix}{path} HTTP/1.1",
             f"host: {server.netloc}",
@@ -215,7 +236,7 @@ class Client:
             self._follow_leader(server, status, headers.get("x-baton-leader"))
             return Response(status, body)
         except (ValueError, IndexError) as error:
-            raise OSError("the response is not HTTP. Does the address need https://?") from error
+            raise OSError(_NOT_HTTP) from error
         finally:
             if reusable:
                 self._kept[server].append(connection)

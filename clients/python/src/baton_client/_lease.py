@@ -39,6 +39,7 @@ from ._machine import (
 from ._meter import Meter
 from ._requests import RETRY_SECONDS, Commit, Read, Requests
 from ._stalls import Stalls
+from ._survey import NoCluster
 from ._tasks import NEVER, Task, Wait, sleep, wait_for_any
 from ._upcoming import PreparationId, Prepare, UpcomingEffect, Use
 
@@ -316,8 +317,6 @@ class LeaseKeeper:
             self._machine.expire(_clock.now())
 
     async def _send(self, heartbeat: Heartbeat) -> None:
-        if self._http.identity.take_recheck():
-            self._spawn(self._http.survey())
         number = heartbeat.ticket.number
         path = self._member_path(heartbeat.member_id) + "/heartbeat"
         seconds = (heartbeat.timeout_ms + heartbeat.ticket.wait_ms) / 1_000
@@ -332,7 +331,8 @@ class LeaseKeeper:
                 raise NoAnswer("a server that is not Baton: check the addresses")
         except NoAnswer as error:
             if heartbeat is self._awaited:
-                self._log.report_failure(f"no answer from {error}")
+                what = "a failed join:" if isinstance(error, NoCluster) else "no answer from"
+                self._log.report_failure(f"{what} {error}")
                 self._machine.handle_silence(number, _clock.now())
                 if joins:
                     self._follow_majority()
@@ -402,6 +402,8 @@ class LeaseKeeper:
             }
 
     async def _send_leave(self) -> None:
+        if self._http.identity.needs_survey():
+            return  # No join was sent.
         machine = self._machine
         query = {"incarnation": f"{machine.incarnation:032x}", "assignment_revision": machine.seen}
         if machine.config.instance_id is not None:
