@@ -6,13 +6,14 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { describe, invalidSetting } from './errors.js';
 import { CLUSTER_HEADER, Identity } from './identity.js';
 import { Resolver } from './lookup.js';
+import { Survey, type Finding } from './survey.js';
 
 const DEFAULT_PORT = 7600;
 const BODY_MAX = 64 << 20;
 /** Send a copy of an urgent request to the next server after this time. */
 const HEDGE_MS = 150;
-/** How long the first request waits for the servers to name their clusters. */
-const SURVEY_MS = 500;
+/** How long each server has to name its cluster. */
+const SURVEY_MS = 3_000;
 /** How long a server that has failed is not followed as the leader. */
 const AVOID_MS = 10_000;
 /** One address can lead to several nodes, so a rejected token gets at least this many attempts. */
@@ -65,6 +66,8 @@ interface RequestOptions {
   signal?: AbortSignal;
   /** For an administrative change. */
   ticket?: string | undefined;
+  /** When a survey before the request ends at the latest, as `performance.now`. */
+  end?: number;
 }
 interface Request {
   method: string;
@@ -166,7 +169,8 @@ export class Client {
     timeout: number,
     options: RequestOptions = {},
   ): Promise<Answer> {
-    if (this.identity.needsSurvey) await this.#survey();
+    const refusal = this.identity.needsSurvey && (await this.#survey(options));
+    if (refusal) return refusal;
     const attempts = this.#isRejected ? 1 : Math.max(this.#servers.length, TOKEN_ATTEMPTS);
     for (let left = attempts; ; left -= 1) {
       const answer = await this.#attempt(method, path, body, timeout, options);
@@ -233,6 +237,8 @@ export class Client {
     attempt = ATTEMPT_MS,
   ): Promise<Answer> {
     const end = performance.now() + ms;
+    const refusal = await this.chooseCluster(end);
+    if (refusal) return refusal;
     for (;;) {
       const answer = await this.request(method, path, body, attempt);
       if (!answer.failure?.retriable || performance.now() + RETRY_MS >= end) return answer;
@@ -240,9 +246,18 @@ export class Client {
     }
   }
 
-  /** Repeats the survey in the background, if that is due. */
-  recheckCluster(): void {
-    if (this.identity.takeRecheck()) void this.#survey();
+  /** Repeats a failed survey until `end`, and resolves to the failure if no cluster is chosen. */
+  async chooseCluster(end: number): Promise<Answer | undefined> {
+    let refusal: Answer | undefined;
+    while (this.identity.needsSurvey) {
+      const latest = await this.#survey({ end });
+      if (!latest) break;
+      // A survey that was cut short says less than the one before it.
+      if (!refusal || performance.now() < end) refusal = latest;
+      if (performance.now() + RETRY_MS >= end) return refusal;
+      await delay(RETRY_MS);
+    }
+    return undefined;
   }
 
   close(): void {
@@ -250,21 +265,57 @@ export class Client {
     this.#agents.https.destroy();
   }
 
-  /** Asks all servers for their cluster at the same time. */
-  async #survey(): Promise<void> {
-    const end = new AbortController();
-    const timer = setTimeout(() => {
-      end.abort();
-    }, SURVEY_MS);
-    const probe = { method: 'GET', path: '/healthz', content: '', headers: {}, signal: end.signal };
-    const ask = async (server: Server): Promise<[string, string | undefined][]> => {
-      const answer = await this.#exchange(server, probe).catch(() => undefined);
-      if (answer?.response.statusCode !== 200) return [];
-      return [[addressOf(server), clusterOf(answer.response)]];
+  /** Asks all servers for their cluster at the same time. Resolves to a failure, if any. */
+  async #survey({ end = Infinity, signal }: RequestOptions): Promise<Answer | undefined> {
+    const servers = new Map(this.#servers.map((server) => [addressOf(server), server]));
+    const survey = new Survey(servers.keys());
+    const limit = performance.now() + SURVEY_MS;
+    const probes = new AbortController();
+    let wake: () => void = () => undefined;
+    const cancel = (): void => {
+      wake();
     };
-    const answers = await Promise.all(this.#servers.map(ask));
-    clearTimeout(timer);
-    this.identity.choose(new Map(answers.flat()));
+    signal?.addEventListener('abort', cancel);
+    for (const [address, server] of servers) {
+      void this.#askForCluster(server, probes.signal).then((finding) => {
+        survey.record(address, finding, performance.now());
+        wake();
+      });
+    }
+    while (!signal?.aborted && performance.now() < Math.min(survey.endsAt, end)) {
+      // The pending servers then fail, which completes the survey.
+      if (performance.now() >= limit) probes.abort();
+      const until = Math.min(survey.endsAt, end, probes.signal.aborted ? Infinity : limit);
+      let timer: NodeJS.Timeout | undefined;
+      await new Promise<void>((resolve) => {
+        wake = resolve;
+        // An answer that has arrived counts, so the event loop reads the sockets once more.
+        const ms = Math.min(until - performance.now(), SURVEY_MS);
+        timer = setTimeout(() => setImmediate(resolve), ms);
+        if (this.mode.isBackground) timer.unref();
+      });
+      clearTimeout(timer);
+    }
+    signal?.removeEventListener('abort', cancel);
+    probes.abort();
+    const cluster = survey.cluster(performance.now());
+    if (cluster !== undefined) {
+      this.identity.choose(cluster);
+      return undefined;
+    }
+    this.#readCa();
+    for (const index of this.#servers.keys()) this.#disconnect(index);
+    return noAnswer(survey.describeRefusal());
+  }
+
+  async #askForCluster(server: Server, signal: AbortSignal): Promise<Finding> {
+    try {
+      const probe = { method: 'GET', path: '/healthz', content: '', headers: {}, signal };
+      const cluster = clusterOf((await this.#exchange(server, probe)).response);
+      return cluster === undefined ? { kind: 'unnamed' } : { kind: 'named', cluster };
+    } catch (error) {
+      return { kind: 'failed', reason: signal.aborted ? 'timed out' : describe(error) };
+    }
   }
 
   #readCa(): void {
@@ -290,9 +341,6 @@ export class Client {
   async #ask(index: number, request: Request): Promise<Answer> {
     const server = this.#servers[index];
     if (!server) throw new RangeError('no such server');
-    if (this.identity.isOutvoted(addressOf(server))) {
-      throw new Error('it is not used, because most addresses lead to another cluster');
-    }
     const { response, text, disconnect } = await this.#exchange(server, request).catch(
       (error: unknown) => {
         throw request.signal.aborted ? new Error('the request timed out') : error;

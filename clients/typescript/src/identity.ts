@@ -1,23 +1,15 @@
 // Which cluster a member belongs to (safety.md 38).
 //
 // An address can lead to another cluster, for example after it was reused. So a member chooses one
-// cluster and names it in every request, and nodes of other clusters refuse these requests. A node
-// whose cluster is still forming names no cluster, and is accepted.
-//
-// If most addresses were silent, the choice may be wrong, so a member asks again. If most then name
-// another cluster, it uses only those addresses, and so finds its cluster replaced.
+// cluster in a survey and names it in every request, and nodes of other clusters refuse these
+// requests. A node whose cluster is still forming names no cluster, and is accepted.
 import { now } from './clock.js';
 import { Replacement } from './replacement.js';
 
 export const CLUSTER_HEADER = 'x-baton-cluster';
-const RECHECK_INTERVAL_MS = 2_000;
-/** An address that is silent for longer may be out of use, and later lead to another cluster. */
-const RECHECK_PERIOD_MS = 300_000;
 
 /** Servers are identified by their address. */
 export class Identity {
-  /** Whether to ask all servers for their cluster before the next request. */
-  needsSurvey: boolean;
   readonly replacement: Replacement;
   /** The deadline of a lease that has ended early. The member does not move before it. */
   staysUntil = 0;
@@ -28,11 +20,6 @@ export class Identity {
   /** The other cluster that each server has named last. */
   readonly #foreign = new Map<string, string>();
   readonly #warnings: string[] = [];
-  /** When to repeat the survey, while fewer than half of the servers have named the cluster. */
-  #recheckAt = 0;
-  #recheckUntil = 0;
-  /** The majority that has named another cluster in a survey, if there is one. */
-  #outvotedBy: string[] = [];
 
   constructor(
     servers: string[],
@@ -41,42 +28,20 @@ export class Identity {
     this.#size = new Set(servers).size;
     this.replacement = new Replacement(this.#size);
     this.#isPinned = cluster !== undefined;
-    this.needsSurvey = !this.#isPinned && this.#size > 1;
   }
 
-  /** Takes the cluster that most servers name; in a tie, that of the earliest one. */
-  choose(answers: Map<string, string | undefined>): void {
-    if (!this.cluster) this.#recheckUntil = now() + RECHECK_PERIOD_MS;
-    if (answers.size > 0 && this.needsSurvey) {
-      this.needsSurvey = false;
-      [this.cluster] = mostCommon(answers);
-    }
-    for (const [server, named] of answers) {
-      if (named && this.cluster && named !== this.cluster) this.#recordForeign(server, named);
-    }
-    if (!this.cluster) return;
-    for (const named of answers.values()) {
-      const voters = [...answers.keys()].filter((server) => answers.get(server) === named);
-      if (named === this.cluster && 2 * voters.length >= this.#size) this.#recheckUntil = 0;
-      else if (named && 2 * voters.length > this.#size) this.#outvotedBy = voters;
-    }
+  /** Whether the client has yet to choose a cluster. It has sent no request then. */
+  get needsSurvey(): boolean {
+    return this.cluster === undefined && this.#size > 1;
   }
 
-  /** Whether the caller must repeat the survey now. */
-  takeRecheck(): boolean {
-    if (!this.cluster || now() < this.#recheckAt || now() >= this.#recheckUntil) return false;
-    this.#recheckAt = now() + RECHECK_INTERVAL_MS;
-    return true;
-  }
-
-  /** Whether the server must not get a request. */
-  isOutvoted(server: string): boolean {
-    return this.#outvotedBy.length > 0 && !this.#outvotedBy.includes(server);
+  /** Takes the result of a survey, unless another one has ended first. */
+  choose(cluster: string): void {
+    this.cluster ??= cluster;
   }
 
   /** Throws for a response of another cluster, which has executed nothing. */
   check(server: string, named: string | undefined, isSuccess: boolean): void {
-    if (named || isSuccess) this.needsSurvey = false;
     this.cluster ??= named;
     if (named && named !== this.cluster) {
       this.replacement.record(server, named, now());
@@ -85,7 +50,6 @@ export class Identity {
     }
     this.replacement.clear();
     if (!named) return;
-    if (this.#outvotedBy.includes(server)) this.#outvotedBy = [];
     this.#foreign.delete(server);
     this.#votes.delete(server);
     if (isSuccess) this.#votes.clear();
@@ -99,7 +63,6 @@ export class Identity {
     this.cluster = cluster;
     this.#votes.clear();
     this.#foreign.clear();
-    this.#outvotedBy = [];
     this.#warnings.push(`most addresses lead to cluster ${cluster} now, so this member joins it`);
     return true;
   }

@@ -195,7 +195,8 @@ export class Router {
     if (this.#topic === undefined) {
       const path = `${this.#path}?key=${encodeURIComponent(key)}`;
       const timeout = Math.min(ATTEMPT_MS, Math.max(end - performance.now(), PAUSE_MIN));
-      const answer = await this.#keepAlive(this.#client.request('GET', path, undefined, timeout));
+      const request = this.#client.request('GET', path, undefined, timeout, { end });
+      const answer = await this.#keepAlive(request);
       if (answer.body) return (answer.body['routes'] as Route[] | undefined)?.[0];
       failure = answer.failure;
       if (failure.code === 'UNKNOWN_GROUP') {

@@ -113,7 +113,6 @@ async function send(next: Heartbeat): Promise<void> {
     limit,
     options,
   );
-  client.recheckCluster();
   for (const text of client.identity.takeWarnings()) post({ kind: 'log', level: 'warn', text });
   if (awaited !== next.ticket) return;
   if (joins && join.singleton && answer.failure?.code === 'INVALID_FIELD') {
@@ -331,13 +330,18 @@ function giveUp(time: number): void {
 
 async function leave(): Promise<void> {
   times.deadline = -1;
+  // Without a cluster, no join was sent.
+  if (!client.identity.needsSurvey) await announceLeave();
+  client.close();
+  post({ kind: 'left' });
+}
+
+async function announceLeave(): Promise<void> {
   const { failure } = config.instance_id ? await leaveStatic() : await sendLeave(machine.seen);
   if (failure && !['UNKNOWN_MEMBER', 'UNKNOWN_GROUP'].includes(failure.code)) {
     const text = `could not leave the group, so the session must expire: ${failure.message}`;
     post({ kind: 'log', level: 'warn', text });
   }
-  client.close();
-  post({ kind: 'left' });
 }
 
 function sendLeave(revision: number, more = ''): Promise<Answer> {

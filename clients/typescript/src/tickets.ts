@@ -26,6 +26,8 @@ export class Change {
   /** Retries for `timeout` ms. Each node has `attempt` ms to answer. Never rejects. */
   async run(timeout: number, attempt: number): Promise<Answer> {
     const end = performance.now() + timeout;
+    const refusal = await this.client.chooseCluster(end);
+    if (refusal) return refusal;
     let answer = await this.#attempt(attempt, end);
     while (answer.failure?.retriable && performance.now() + RETRY_MS < end) {
       await delay(RETRY_MS);
