@@ -23,7 +23,8 @@ var (
 	ErrRevoked = &Error{Code: "REVOKED", Message: "the partition must be released"}
 	// ErrInvalidSetting: an option or an argument is invalid.
 	ErrInvalidSetting = &Error{Code: "INVALID_SETTING", Message: "a setting is invalid"}
-	// ErrNoAnswer: no node responded in time. The request may have been carried out.
+	// ErrNoAnswer: no node responded in time. The request may have been carried out, unless the
+	// message says that no cluster could be chosen.
 	ErrNoAnswer = &Error{Code: "NO_ANSWER", Message: "no node responded"}
 	// ErrMemberEnded: the member has left its group.
 	ErrMemberEnded = &Error{Code: "MEMBER_ENDED", Message: "the member has ended"}

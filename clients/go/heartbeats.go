@@ -35,7 +35,6 @@ func (l *lease) memberPath() string {
 // send leaves a long poll that this heartbeat replaces open until the server ends it: a closed
 // connection looks like a crash.
 func (l *lease) send(h *machine.Heartbeat) {
-	l.client.RecheckCluster(l.ctx)
 	l.heartbeats.awaited = h.Ticket
 	wait := time.Duration(h.Body.WaitMs) * time.Millisecond
 	l.due.CompareAndSwap(int64(machine.Never), int64(clock.Now()+wait+lateAfter))
@@ -161,6 +160,9 @@ func (l *lease) logSuccess(r *machine.Response) {
 }
 
 func (l *lease) leave(ctx context.Context) {
+	if l.client.NeedsSurvey() {
+		return // No join was sent.
+	}
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
 	f := l.sendLeave(ctx, l.machine.Seen())

@@ -1,6 +1,7 @@
 package baton
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -193,6 +194,12 @@ func (r *Router) find(ctx context.Context, key string) (route, *transport.Failur
 	request := transport.Request{Method: http.MethodGet, Path: r.path + "key=" + url.QueryEscape(key), Timeout: transport.Attempt}
 	if failure = r.client.Do(ctx, request, &response); len(response.Routes) > 0 {
 		found = response.Routes[0]
+	}
+	if failure != nil && ctx.Err() != nil && r.client.NeedsSurvey() {
+		// A survey that was cut short says less than the one before it.
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return found, cmp.Or(r.failure, failure)
 	}
 	return found, failure
 }

@@ -27,8 +27,6 @@ const (
 	bodyMax = 64 << 20
 	// hedgeDelay is the time after which an urgent request also goes to the next server.
 	hedgeDelay = 150 * time.Millisecond
-	// surveyTimeout is how long the first request waits for the servers to name their clusters.
-	surveyTimeout = 500 * time.Millisecond
 	// tokenAttempts is the least that a rejected token gets: one address can lead to several nodes.
 	tokenAttempts = 8
 )
@@ -142,10 +140,11 @@ func retry(ctx context.Context, attempt func() *Failure) *Failure {
 	}
 }
 
-// Do makes one attempt, and decodes a successful response into result unless that is nil.
+// Do makes one attempt, and decodes a successful response into result unless that is nil. A survey
+// before it is limited by ctx, not by the timeout of the request.
 func (c *Client) Do(ctx context.Context, r Request, result any) *Failure {
-	if _, needsSurvey := c.current(); needsSurvey {
-		c.survey(ctx)
+	if err := c.chooseCluster(ctx); err != nil {
+		return NoAnswer(err)
 	}
 	var content []byte
 	if r.Body != nil {
@@ -219,15 +218,12 @@ func (c *Client) firstAnswer(ctx context.Context, r Request, content []byte, fir
 
 func (c *Client) ask(ctx context.Context, index int, r Request, content []byte) answer {
 	server := c.settings.Servers[index]
-	if c.isOutvoted(server) {
-		return answer{err: errors.New("it is not used, because most addresses lead to another cluster")}
-	}
 	header := http.Header{"Content-Type": {"application/json"}}
 	token := c.currentToken()
 	if token != "" {
 		header.Set("Authorization", "Bearer "+token)
 	}
-	if cluster, _ := c.current(); cluster != "" {
+	if cluster := c.current(); cluster != "" {
 		header.Set(clusterHeader, cluster)
 	}
 	if r.ticket != "" {
@@ -291,39 +287,6 @@ func (c *Client) exchange(
 		err = errors.New("the response is larger than 64 MiB")
 	}
 	return response, body, err
-}
-
-// RecheckCluster repeats the survey in the background, if that is due.
-func (c *Client) RecheckCluster(ctx context.Context) {
-	if c.takeRecheck() {
-		go c.survey(ctx)
-	}
-}
-
-// survey asks all servers for their cluster at the same time.
-func (c *Client) survey(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
-	defer cancel()
-	responses := make([]*http.Response, len(c.settings.Servers))
-	var asked sync.WaitGroup
-	for n, server := range c.settings.Servers {
-		asked.Add(1)
-		go func() {
-			defer asked.Done()
-			probe := Request{Method: http.MethodGet, Path: "/healthz"}
-			responses[n], _, _ = c.exchange(ctx, server, probe, http.Header{}, nil)
-		}()
-	}
-	asked.Wait()
-	var servers []Server
-	var named []string
-	for n, response := range responses {
-		if response != nil && response.StatusCode == http.StatusOK {
-			servers = append(servers, c.settings.Servers[n])
-			named = append(named, response.Header.Get(clusterHeader))
-		}
-	}
-	c.choose(servers, named)
 }
 
 func (c *Client) currentToken() string {

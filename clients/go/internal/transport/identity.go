@@ -2,35 +2,28 @@ package transport
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"baton/internal/clock"
 )
 
-const (
-	clusterHeader   = "X-Baton-Cluster"
-	recheckInterval = 2 * time.Second
-	// An address that is silent for longer may be out of use, and later lead to another cluster.
-	recheckPeriod = 5 * time.Minute
-)
+const clusterHeader = "X-Baton-Cluster"
 
 // Identity decides which cluster a client belongs to.
 //
 // An address can lead to another cluster, for example after it was reused. So a client chooses one
-// cluster and names it in every request, and nodes of other clusters refuse these requests. A node
-// whose cluster is still forming names no cluster, and is accepted.
-//
-// If most addresses were silent, the choice may be wrong, so a member asks again. If most then name
-// another cluster, it uses only those addresses, and so finds its cluster replaced.
+// cluster in a survey and names it in every request, and nodes of other clusters refuse these
+// requests. A node whose cluster is still forming names no cluster, and is accepted.
 type Identity struct {
-	size     int
+	// servers has each server once.
+	servers  []Server
 	isPinned bool
 	warn     func(error)
 
-	mu          sync.Mutex
-	cluster     string
-	needsSurvey bool
+	mu      sync.Mutex
+	cluster string
 	// votes has the servers that have named another cluster since this one last served a request.
 	votes map[Server]string
 	// foreign has the other cluster that each server has named last.
@@ -38,26 +31,23 @@ type Identity struct {
 	// sightings has what the servers have named since the last response of this cluster.
 	sightings  map[Server]*sighting
 	staysUntil time.Duration
-	// When to repeat the survey, while fewer than half of the servers have named the cluster.
-	recheckAt, recheckUntil time.Duration
-	// outvotedBy is the majority that has named another cluster in a survey, if there is one.
-	outvotedBy map[Server]bool
 }
 
 func newIdentity(s Settings) *Identity {
-	distinct := map[Server]bool{}
+	var distinct []Server
 	for _, server := range s.Servers {
-		distinct[server] = true
+		if !slices.Contains(distinct, server) {
+			distinct = append(distinct, server)
+		}
 	}
 	return &Identity{
-		size:        len(distinct),
-		isPinned:    s.Cluster != "",
-		warn:        s.Warn,
-		cluster:     s.Cluster,
-		needsSurvey: s.Cluster == "" && len(distinct) > 1,
-		votes:       map[Server]string{},
-		foreign:     map[Server]string{},
-		sightings:   map[Server]*sighting{},
+		servers:   distinct,
+		isPinned:  s.Cluster != "",
+		warn:      s.Warn,
+		cluster:   s.Cluster,
+		votes:     map[Server]string{},
+		foreign:   map[Server]string{},
+		sightings: map[Server]*sighting{},
 	}
 }
 
@@ -71,11 +61,10 @@ func (i *Identity) FollowMajority() bool {
 	}
 	counts := map[string]int{}
 	for _, cluster := range i.votes {
-		if counts[cluster]++; 2*counts[cluster] > i.size {
+		if counts[cluster]++; 2*counts[cluster] > len(i.servers) {
 			i.cluster = cluster
 			clear(i.votes)
 			clear(i.foreign)
-			i.outvotedBy = nil
 			i.warn(fmt.Errorf("most addresses lead to cluster %s now, so this process joins it", cluster))
 			return true
 		}
@@ -83,85 +72,28 @@ func (i *Identity) FollowMajority() bool {
 	return false
 }
 
-func (i *Identity) current() (cluster string, needsSurvey bool) {
+func (i *Identity) current() string {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.cluster, i.needsSurvey
+	return i.cluster
 }
 
-// choose takes the cluster that most servers name; in a tie, that of the earliest one.
-func (i *Identity) choose(servers []Server, named []string) {
+// NeedsSurvey reports whether the client has yet to choose a cluster. It has sent no request then.
+func (i *Identity) NeedsSurvey() bool { return len(i.servers) > 1 && i.current() == "" }
+
+// adopt takes the result of a survey, unless another one has ended first.
+func (i *Identity) adopt(cluster string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.cluster == "" {
-		i.recheckUntil = clock.Now() + recheckPeriod
+		i.cluster = cluster
 	}
-	if len(named) > 0 && i.needsSurvey {
-		i.needsSurvey = false
-		counts := map[string]int{}
-		for _, cluster := range named {
-			counts[cluster]++
-		}
-		i.cluster = named[0]
-		for _, cluster := range named {
-			if counts[cluster] > counts[i.cluster] {
-				i.cluster = cluster
-			}
-		}
-	}
-	for n, cluster := range named {
-		if cluster != "" && i.cluster != "" && cluster != i.cluster {
-			_ = i.recordForeign(servers[n], cluster)
-		}
-	}
-	if i.cluster != "" {
-		i.reviewChoice(servers, named)
-	}
-}
-
-// reviewChoice compares the chosen cluster with a survey. It needs the lock.
-func (i *Identity) reviewChoice(servers []Server, named []string) {
-	for _, cluster := range named {
-		voters := map[Server]bool{}
-		for n, server := range servers {
-			if named[n] == cluster {
-				voters[server] = true
-			}
-		}
-		if cluster == i.cluster && 2*len(voters) >= i.size {
-			i.recheckUntil = 0
-		} else if cluster != "" && 2*len(voters) > i.size {
-			i.outvotedBy = voters
-		}
-	}
-}
-
-// takeRecheck reports whether the caller must repeat the survey now.
-func (i *Identity) takeRecheck() bool {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	now := clock.Now()
-	if i.cluster == "" || now < i.recheckAt || now >= i.recheckUntil {
-		return false
-	}
-	i.recheckAt = now + recheckInterval
-	return true
-}
-
-// isOutvoted reports whether the server must not get a request.
-func (i *Identity) isOutvoted(server Server) bool {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	return i.outvotedBy != nil && !i.outvotedBy[server]
 }
 
 // check fails for a response of another cluster, which has executed nothing.
 func (i *Identity) check(server Server, named string, isSuccess bool) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if named != "" || isSuccess {
-		i.needsSurvey = false
-	}
 	if i.cluster == "" {
 		i.cluster = named
 	}
@@ -172,9 +104,6 @@ func (i *Identity) check(server Server, named string, isSuccess bool) error {
 	clear(i.sightings)
 	if named == "" {
 		return nil
-	}
-	if i.outvotedBy[server] {
-		i.outvotedBy = nil
 	}
 	delete(i.foreign, server)
 	delete(i.votes, server)

@@ -44,7 +44,7 @@ func (i *Identity) hasMajority(duration time.Duration, connectionsMin int) bool 
 		}
 		servers[s.cluster]++
 		connections[s.cluster] += s.connections
-		if 2*servers[s.cluster] > i.size && connections[s.cluster] >= connectionsMin {
+		if 2*servers[s.cluster] > len(i.servers) && connections[s.cluster] >= connectionsMin {
 			return true
 		}
 	}

@@ -48,6 +48,10 @@ type change struct {
 
 // attempt sends a change that has a ticket with patient, which ignores the deadline of ctx.
 func (c *change) attempt(ctx, patient context.Context, result any) *Failure {
+	// The survey comes first, because the time that it takes is not left for the change.
+	if err := c.client.chooseCluster(ctx); err != nil {
+		return NoAnswer(err)
+	}
 	r := c.request
 	deadline, hasDeadline := ctx.Deadline()
 	if hasDeadline {
