@@ -32,7 +32,6 @@ final class Heartbeats {
 
   /** A long poll that this one replaces stays open: a closed connection looks like a crash. */
   void send(Machine.Heartbeat h) {
-    lease.client.recheckCluster(lease.io);
     awaited = h.ticket();
     boolean joins = lease.machine.epoch() == 0;
     if (!joins) {
@@ -56,6 +55,9 @@ final class Heartbeats {
   }
 
   void leave(long limit) {
+    if (lease.client.needsSurvey()) {
+      return; // No join was sent.
+    }
     long end = Math.min(limit, Clock.after(LEAVE_TIMEOUT));
     Machine machine = lease.machine;
     try {

@@ -144,9 +144,11 @@ public final class Router implements AutoCloseable {
       Failure failure = lastFailure;
       boolean isNew = route == UNKNOWN && topic == null;
       try {
-        route = isNew ? lookUp(key) : route;
+        route = isNew ? lookUp(key, end) : route;
       } catch (Failure e) {
-        failure = e;
+        // A survey that was cut short says less than the one before it.
+        boolean isCutShort = client.needsSurvey() && Clock.now() >= end;
+        failure = isCutShort && lastFailure != null ? lastFailure : e;
       }
       if (route.address != null) {
         return route;
@@ -198,7 +200,8 @@ public final class Router implements AutoCloseable {
     return word.matches("[\\w@%+=:,./-]+") ? word : "'" + word.replace("'", "'\\''") + "'";
   }
 
-  private Route lookUp(String key) throws Failure, InterruptedException {
+  private Route lookUp(String key, long end) throws Failure, InterruptedException {
+    client.tryToChooseCluster(end);
     Json found = get("key=" + Client.escape(key), Client.ATTEMPT_MS);
     return found.list("routes").stream().map(Route::new).findFirst().orElse(UNKNOWN);
   }

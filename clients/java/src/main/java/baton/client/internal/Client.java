@@ -8,15 +8,13 @@ import java.io.IOException;
 import java.lang.ref.Cleaner;
 import java.net.URLEncoder;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorCompletionService;
 import java.util.concurrent.Future;
-import java.util.concurrent.FutureTask;
-import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 
@@ -32,9 +30,8 @@ public final class Client {
   public static final long RETRY_PAUSE_MS = 200;
 
   private static final long HEDGE_DELAY = MILLISECONDS.toNanos(150);
-  private static final long SURVEY_MS = 500;
-  /** The first request of a JVM loads the classes of TLS, which can take a second. */
-  private static final long SURVEY_FIRST_MS = 2_000;
+  /** How long each server has to name its cluster. */
+  private static final long SURVEY_TIMEOUT = MILLISECONDS.toNanos(3_000);
   private static final String CLUSTER = "X-Baton-Cluster";
   /** One address can lead to several nodes, so a rejected token gets at least so many attempts. */
   private static final int TOKEN_ATTEMPTS = 8;
@@ -99,16 +96,37 @@ public final class Client {
     return identity.followMajority();
   }
 
-  /** Repeats the survey in the background, if that is due. */
-  public void recheckCluster(Executor background) {
-    if (identity.takeRecheck()) {
-      background.execute(() -> {
-        try {
-          survey();
-        } catch (InterruptedException e) {
-          Thread.currentThread().interrupt();
-        }
-      });
+  /** Whether the client has yet to choose a cluster. It has sent no request then. */
+  public boolean needsSurvey() {
+    return identity.needsSurvey();
+  }
+
+  /** Surveys the servers once, unless the cluster is known. It returns or fails by the end. */
+  public void tryToChooseCluster(long end) throws Failure, InterruptedException {
+    if (!identity.needsSurvey()) {
+      return;
+    }
+    try {
+      identity.choose(survey(end).conclude(Clock.now()));
+    } catch (Failure refusal) {
+      disconnect();
+      throw refusal;
+    }
+  }
+
+  /** Repeats a failed survey until the end. */
+  void chooseCluster(long end) throws Failure, InterruptedException {
+    for (Failure refusal = null; ; Thread.sleep(RETRY_PAUSE_MS)) {
+      try {
+        tryToChooseCluster(end);
+        return;
+      } catch (Failure latest) {
+        // A survey that was cut short says less than the one before it.
+        refusal = refusal == null || Clock.now() < end ? latest : refusal;
+      }
+      if (NANOSECONDS.toMillis(end - Clock.now()) < RETRY_PAUSE_MS) {
+        throw refusal;
+      }
     }
   }
 
@@ -116,8 +134,9 @@ public final class Client {
     return identity.replacement;
   }
 
-  /** Retries a request that may be carried out twice, until the lease clock reaches the end. */
+  /** Retries a request that may be carried out twice, until the clock reaches the end. */
   public Json persist(Request r, long end) throws Failure, InterruptedException {
+    chooseCluster(end);
     return retry(limitMs -> send(r.forAttempt(limitMs, null), false), r.timeoutMs, end);
   }
 
@@ -139,9 +158,7 @@ public final class Client {
 
   /** One attempt. A hedged one also goes to further servers if the first does not answer soon. */
   public Json send(Request request, boolean hedged) throws Failure, InterruptedException {
-    if (identity.needsSurvey()) {
-      survey();
-    }
+    tryToChooseCluster(Machine.NEVER);
     for (int left = isRejected ? 1 : Math.max(servers.size(), TOKEN_ATTEMPTS); ; left--) {
       int first = turn.get();
       try {
@@ -199,9 +216,6 @@ public final class Client {
 
   private Json ask(int index, Request r) throws Failure, InterruptedException {
     Server server = servers.get(index);
-    if (identity.isOutvoted(server)) {
-      throw noAnswer(index, "it is not used, because most addresses lead to another cluster");
-    }
     Map<String, String> headers = new LinkedHashMap<>();
     String token = credentials.token(warn);
     if (!token.isEmpty()) {
@@ -265,32 +279,50 @@ public final class Client {
   }
 
   /** Asks all servers for their cluster at the same time. */
-  private void survey() throws InterruptedException {
-    List<FutureTask<Reply>> replies = new ArrayList<>();
-    for (Endpoint endpoint : endpoints) {
-      replies.add(new FutureTask<>(() -> endpoint.send("GET", "/healthz", Map.of(), "")));
-    }
-    Map<Server, String> answers = new LinkedHashMap<>();
+  private Survey survey(long end) throws InterruptedException {
+    Survey survey = new Survey(servers);
+    var answers = new ExecutorCompletionService<Survey.Answer>(Threads.IO);
+    Map<Future<Survey.Answer>, Server> asked = new HashMap<>();
+    long limit = Clock.now() + SURVEY_TIMEOUT;
     try {
-      replies.forEach(Threads.IO::execute);
-      long end = System.nanoTime() + MILLISECONDS.toNanos(SURVEY_FIRST_MS);
-      while (end - System.nanoTime() > 0 && replies.stream().noneMatch(Future::isDone)) {
-        Thread.sleep(5);
-      }
-      end = System.nanoTime() + MILLISECONDS.toNanos(SURVEY_MS);
       for (int i = 0; i < servers.size(); i++) {
-        try {
-          Reply reply = replies.get(i).get(end - System.nanoTime(), NANOSECONDS);
-          if (reply.status() == 200) {
-            answers.put(servers.get(i), reply.header(CLUSTER));
-          }
-        } catch (ExecutionException | TimeoutException e) {
-          // A server that is down has no vote.
+        Endpoint endpoint = endpoints.get(i);
+        asked.put(answers.submit(() -> askForCluster(endpoint)), servers.get(i));
+      }
+      while (true) {
+        long until = Math.min(survey.endsAt(), end);
+        // An answer that has arrived counts, however late this thread gets to run.
+        var answer = answers.poll(Math.min(until, limit) - Clock.now(), NANOSECONDS);
+        if (answer != null) {
+          survey.record(asked.get(answer), resultOf(answer), Clock.now());
+        } else if (Clock.now() >= limit) {
+          survey.timeOut(Clock.now());
+          return survey;
+        } else if (Clock.now() >= until) {
+          return survey;
         }
       }
     } finally {
-      replies.forEach(reply -> reply.cancel(true));
+      asked.keySet().forEach(answer -> answer.cancel(true));
     }
-    identity.choose(answers);
+  }
+
+  private static Survey.Answer askForCluster(Endpoint endpoint)
+      throws IOException, InterruptedException {
+    String named = endpoint.send("GET", "/healthz", Map.of(), "").header(CLUSTER);
+    return new Survey.Answer(named.isEmpty() ? Survey.Kind.UNNAMED : Survey.Kind.NAMED, named);
+  }
+
+  private static Survey.Answer resultOf(Future<Survey.Answer> answer) throws InterruptedException {
+    try {
+      return answer.get();
+    } catch (ExecutionException e) {
+      Throwable cause = e.getCause();
+      if (cause instanceof LinkageError permanent) {
+        throw permanent;
+      }
+      String reason = cause.getMessage() == null ? cause.toString() : cause.getMessage();
+      return new Survey.Answer(Survey.Kind.FAILED, reason);
+    }
   }
 }

@@ -1,11 +1,9 @@
 package baton.client.internal;
 
-import java.time.Duration;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.HashMap;
-import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
 
@@ -13,18 +11,11 @@ import java.util.function.Consumer;
  * Decides which cluster a client belongs to.
  *
  * <p>An address can lead to another cluster, for example after it was reused. So a client chooses
- * one cluster and names it in every request, and nodes of other clusters refuse these requests.
- * A node whose cluster is still forming names no cluster (the empty string here), and is accepted.
- *
- * <p>If most addresses were silent, the choice may be wrong, so a member asks again. If most then
- * name another cluster, it uses only those addresses. It then stops its partitions and joins that
- * cluster.
+ * one cluster in a {@link Survey} and names it in every request, and nodes of other clusters refuse
+ * these requests. A node whose cluster is still forming names no cluster (the empty string here),
+ * and is accepted.
  */
 final class Identity {
-  private static final Duration RECHECK_INTERVAL = Duration.ofSeconds(2);
-  /** An address that is silent for longer may be out of use, and later lead to another cluster. */
-  private static final Duration RECHECK_PERIOD = Duration.ofMinutes(5);
-
   final Replacement replacement;
   private final int size;
   private final boolean isPinned;
@@ -34,12 +25,6 @@ final class Identity {
   /** The other cluster that each server has named last. */
   private final Map<Server, String> foreign = new HashMap<>();
   private String cluster;
-  private boolean needsSurvey;
-  /** When to repeat the survey, while fewer than half of the servers have named the cluster. */
-  private long recheckAt;
-  private long recheckUntil;
-  /** The majority that has named another cluster in a survey, if there is one. */
-  private List<Server> outvotedBy = List.of();
 
   Identity(int size, String pinned, Consumer<String> warn) {
     this.size = size;
@@ -47,7 +32,6 @@ final class Identity {
     replacement = new Replacement(size);
     cluster = pinned;
     isPinned = !pinned.isEmpty();
-    needsSurvey = !isPinned && size > 1;
   }
 
   synchronized String cluster() {
@@ -55,7 +39,7 @@ final class Identity {
   }
 
   synchronized boolean needsSurvey() {
-    return needsSurvey;
+    return cluster.isEmpty() && size > 1;
   }
 
   synchronized boolean followMajority() {
@@ -66,55 +50,19 @@ final class Identity {
     cluster = named;
     votes.clear();
     foreign.clear();
-    outvotedBy = List.of();
     warn.accept("most addresses lead to cluster " + named + " now, so this process joins it");
     return true;
   }
 
-  /** Takes the cluster that most servers name; in a tie, that of the earliest one. */
-  synchronized void choose(Map<Server, String> answers) {
+  /** Takes the result of a survey, unless another one has ended first. */
+  synchronized void choose(String named) {
     if (cluster.isEmpty()) {
-      recheckUntil = Clock.after(RECHECK_PERIOD);
+      cluster = named;
     }
-    if (needsSurvey && !answers.isEmpty()) {
-      needsSurvey = false;
-      cluster = mostFrequent(answers.values());
-    }
-    answers.forEach((server, named) -> {
-      if (!named.isEmpty() && !cluster.isEmpty() && !named.equals(cluster)) {
-        recordForeign(server, named);
-      }
-    });
-    if (cluster.isEmpty()) {
-      return;
-    }
-    for (String named : answers.values()) {
-      var voters = answers.keySet().stream().filter(s -> answers.get(s).equals(named)).toList();
-      if (named.equals(cluster) && 2 * voters.size() >= size) {
-        recheckUntil = 0;
-      } else if (!named.isEmpty() && 2 * voters.size() > size) {
-        outvotedBy = voters;
-      }
-    }
-  }
-
-  /** Whether the caller must repeat the survey now. */
-  synchronized boolean takeRecheck() {
-    if (cluster.isEmpty() || Clock.now() < recheckAt || Clock.now() >= recheckUntil) {
-      return false;
-    }
-    recheckAt = Clock.after(RECHECK_INTERVAL);
-    return true;
-  }
-
-  /** Whether the server must not get a request. */
-  synchronized boolean isOutvoted(Server server) {
-    return !outvotedBy.isEmpty() && !outvotedBy.contains(server);
   }
 
   /** Fails for a response of another cluster, which has executed nothing. */
   synchronized void check(Server server, String named, boolean isSuccess) throws Failure {
-    needsSurvey &= named.isEmpty() && !isSuccess;
     if (cluster.isEmpty()) {
       cluster = named;
     }
@@ -125,9 +73,6 @@ final class Identity {
     replacement.clear();
     if (named.isEmpty()) {
       return;
-    }
-    if (outvotedBy.contains(server)) {
-      outvotedBy = List.of();
     }
     foreign.remove(server);
     votes.remove(server);

@@ -23,7 +23,7 @@ public final class TicketedChange {
   private final String ticketsPath;
   private final Request request;
   private String ticket;
-  /** Until this time of the lease clock, an attempt that was sent may still take effect. */
+  /** Until this time, an attempt that was sent may still take effect. */
   private long unsettledUntil;
 
   public TicketedChange(Client client, String ticketsPath, Request request) {
@@ -32,8 +32,9 @@ public final class TicketedChange {
     this.request = request;
   }
 
-  /** Retries until the lease clock reaches the end. An interrupt ends the call at once. */
+  /** Retries until the clock reaches the end. An interrupt ends the call at once. */
   public Json run(long end) throws Failure, InterruptedException {
+    client.chooseCluster(end);
     try {
       return Client.retry(limitMs -> attempt(limitMs, end), request.timeoutMs(), end);
     } catch (Failure failure) {

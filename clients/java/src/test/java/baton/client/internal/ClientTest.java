@@ -3,6 +3,7 @@ package baton.client.internal;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.net.InetAddress;
@@ -58,16 +59,32 @@ class ClientTest {
     }
   }
 
+  @Test
+  void aChangeFailsWithTheFindingsOfItsSurvey() throws Exception {
+    try (ServerSocket first = listen(); ServerSocket second = listen()) {
+      var request = new Client.Request("PATCH", "/keys", null, 600_000, "count");
+      var change = new TicketedChange(connect("", first, second), "/tickets", request);
+      String message = assertThrows(Failure.class, () -> change.run(Clock.now())).getMessage();
+      String findings = "127.0.0.1:%d does not respond (timed out); 127.0.0.1:%d does not respond"
+          .formatted(first.getLocalPort(), second.getLocalPort());
+      assertTrue(message.startsWith("cannot choose a cluster: " + findings), message);
+    }
+  }
+
   private static ServerSocket listen() throws IOException {
     return new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"));
   }
 
   private static Client connect(ServerSocket... nodes) {
+    return connect("0".repeat(32), nodes);
+  }
+
+  private static Client connect(String pinned, ServerSocket... nodes) {
     List<Server> servers = new ArrayList<>();
     for (ServerSocket node : nodes) {
       servers.add(Server.parse("127.0.0.1:" + node.getLocalPort(), false));
     }
-    return new Client(servers, new Credentials(null, "", null), "0".repeat(32), text -> {});
+    return new Client(servers, new Credentials(null, "", null), pinned, text -> {});
   }
 
   private static Future<Json> send(ServerSocket... nodes) {
