@@ -34,13 +34,14 @@ def test_a_worker_follows_only_most_addresses_and_only_without_a_lease(server, o
     for cluster in (server, other):
         cluster.declare(name, 1)
     server.shorten_sessions(name)
-    with Ingress(other.address) as a, Ingress(server.address) as b, Ingress(server.address) as c:
+    with Ingress(server.address) as a, Ingress(server.address) as b, Ingress(server.address) as c:
         process = worker("monthly", BATON_SERVERS=f"{a.url},{b.url},{c.url}")
         process.wait_for("start")
-        wait_until(lambda: f"leads to cluster {cluster_id(other)}" in process.log)
 
         # Its own cluster is lost, and one address of three is no majority.
+        a.node = other.address
         b.status = c.status = 502
+        wait_until(lambda: f"leads to cluster {cluster_id(other)}" in process.log)
         wait_until(lambda: "lost" in process.log)
         asked = a.forwarded
         wait_until(lambda: a.forwarded >= asked + 2)
@@ -60,21 +61,22 @@ def test_a_worker_follows_only_most_addresses_and_only_without_a_lease(server, o
         assert len({join["incarnation"] for join in joins}) == 2
 
 
-def test_a_worker_corrects_a_choice_that_it_made_while_most_addresses_were_silent(
+def test_a_worker_waits_while_an_address_leads_to_another_cluster(
     server: Server, other: Server, worker: Callable[..., Process], name: str
 ) -> None:
     for cluster in (server, other):
         cluster.declare(name, 1)
-    other.shorten_sessions(name)
     with Ingress(other.address) as a, Ingress(server.address) as b, Ingress(server.address) as c:
         b.status = c.status = 502
         process = worker("monthly", BATON_SERVERS=f"{a.url},{b.url},{c.url}")
+        wait_until(lambda: f"names cluster {cluster_id(other)}" in process.log)
+        b.status = None
+        wait_until(lambda: f"names cluster {cluster_id(server)}" in process.log)
+        assert not a.heartbeats and not b.heartbeats
+
+        a.node = server.address
         process.wait_for("start")
-        b.status = c.status = None
-        wait_until(lambda: server.owners(name) and "joins it" in process.log)
-        before_the_move = process.log.partition("joins it")[0]
-        assert f"leads to cluster {cluster_id(server)}" in before_the_move
-        assert "lost" in before_the_move
+        assert server.owners(name) and other.call("GET", f"/v1/groups/{name}") is None
 
 
 def test_a_router_takes_no_revision_to_another_cluster(
