@@ -1,15 +1,22 @@
-"""A clock that counts the time during which the machine is suspended.
+"""The clock of timers, and the lease clock.
 
-A lease needs it: after a suspension, `time.monotonic` on Linux says that no time has passed.
+`now` counts the time during which the machine is suspended, which `time.monotonic` on Linux does
+not. Neither counts the pause of a checkpointed container, which shows only as a jump of the wall
+clock. So `lease_now` adds the wall clock's forward jumps.
 """
 
 from __future__ import annotations
 
 import sys
 import time
+from collections.abc import Callable
 
 MS = 1_000_000
 SECOND = 1_000_000_000
+# A larger change of the wall clock's lead is a jump.
+JUMP_MIN = 50 * MS
+# A measurement of the lead that takes longer was interrupted.
+MEASUREMENT_MAX = 10 * MS
 
 if sys.platform == "linux":
 
@@ -33,16 +40,58 @@ elif sys.platform == "win32":
         return time.perf_counter_ns()
 
 else:
-    # Counts what the wall clock gains on the monotonic clock. A wall clock that is set forward ends
-    # a lease too early, which is safe.
-    _gained = time.time_ns() - time.monotonic_ns()
-    _start = _gained
+    # A suspension shows as a jump of the wall clock.
 
     def now() -> int:
         """Nanoseconds since an unknown start."""
-        global _gained
-        _gained = max(_gained, time.time_ns() - time.monotonic_ns())
-        return time.monotonic_ns() + _gained - _start
+        return time.monotonic_ns()
+
+
+def _wall() -> int:
+    if sys.platform == "win32":
+        return time.time_ns()
+    # Not `time.time_ns`, which a program's tests may replace.
+    return time.clock_gettime_ns(time.CLOCK_REALTIME)
+
+
+class Jumps:
+    """Sums the forward jumps of `wall` relative to `clock`. It is thread-safe without a lock."""
+
+    def __init__(self, clock: Callable[[], int], wall: Callable[[], int]) -> None:
+        self._clock, self._wall = clock, wall
+        # The wall clock's lead after the last jump in either direction, and the sum.
+        self._state = (self._measure_lead(), 0)
+
+    def total(self) -> int:
+        """Includes every jump before this call, and never decreases."""
+        while True:
+            known = reference, total = self._state
+            # A pause between the two readings makes the lead larger, so it hides no forward jump.
+            clock = self._clock()
+            if abs(self._wall() - clock - reference) <= JUMP_MIN:
+                return total
+            lead = self._measure_lead()
+            if abs(lead - reference) <= JUMP_MIN:
+                return total
+            updated = (lead, total + max(lead - reference, 0))
+            # Python switches threads at calls, so none may come between the read and the write.
+            if self._state is known:
+                self._state = updated
+                return updated[1]
+
+    def _measure_lead(self) -> int:
+        while True:
+            before, wall, after = self._clock(), self._wall(), self._clock()
+            if after - before <= MEASUREMENT_MAX:
+                return wall - after
+
+
+jumps = Jumps(now, _wall)
+
+
+def lease_now() -> int:
+    """The time with which guards compare their deadlines."""
+    return jumps.total() + now()
 
 
 def after(seconds: float) -> int:

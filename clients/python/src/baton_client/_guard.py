@@ -37,7 +37,7 @@ class Owner(Protocol):
     """What a guard needs from its member."""
 
     group: str
-    # When the lease expires, on `_clock`.
+    # When the lease expires, on the lease clock.
     deadline: int
     # The lease thread runs again before this time, unless other threads keep the GIL from it.
     due: int
@@ -185,7 +185,7 @@ class Guard(Waitable):
         # The deadline is read before `_is_stopped`: when a lease expires, the guards are stopped
         # before a later join moves the deadline.
         deadline = min(self._owner.deadline, self._cap)
-        if _clock.now() >= deadline and not self._is_stopped:
+        if _clock.lease_now() >= deadline and not self._is_stopped:
             # A renewal may be on its way. The handler has seen the expiry, so it stays final.
             self._is_stopped = self._is_ending = True
             self._owner.report_expiry(self)
@@ -194,7 +194,7 @@ class Guard(Waitable):
     def _yield_to_lease_thread(self) -> None:
         """The GIL goes to a random thread, so among hundreds that compute it is rarely that one."""
         end = self._owner.deadline
-        while self._owner.due < _clock.now() < end:
+        while self._owner.due < _clock.now() and _clock.lease_now() < end:
             time.sleep(0.05)
 
     def _read(self) -> Read:

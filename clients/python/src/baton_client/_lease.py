@@ -44,8 +44,9 @@ from ._tasks import NEVER, Task, Wait, sleep, wait_for_any
 from ._upcoming import PreparationId, Prepare, UpcomingEffect, Use
 
 LEAVE_SECONDS = 5.0
-# The thread wakes at least this often, so guards can tell when it is starved.
-TICK_SECONDS = 0.5
+# The thread wakes at least this often, so it notices a jump of the wall clock, and guards can tell
+# when it is starved.
+TICK_SECONDS = 0.25
 LATE_SECONDS = 0.2
 # Once starved, it keeps handlers paused for some short turns: a heartbeat needs the GIL many times.
 CATCH_UP_TURNS = 10
@@ -94,7 +95,11 @@ class LeaseKeeper:
         listener: Listener,
     ) -> None:
         self.group = group
+        # The end of the lease on the lease clock, for guards.
         self.deadline = 0
+        # Until when the cluster may hold the partitions, on `_clock`. A jump does not move it:
+        # after a mere step of the wall clock, the cluster's lease is still running.
+        self._held_until = 0
         self.due = NEVER
         self._late_turns = 0
         self.has_own_load = False
@@ -132,7 +137,8 @@ class LeaseKeeper:
 
     @property
     def connected(self) -> bool:
-        return not self._has_ended and _clock.now() < (self._machine.deadline or 0)
+        is_member = not self._has_ended and self._machine.deadline is not None
+        return is_member and _clock.lease_now() < self.deadline
 
     @property
     def is_cut_off(self) -> bool:
@@ -207,6 +213,7 @@ class LeaseKeeper:
             self._listener.post(partial(self._listener.on_ended, error))
 
     def _turn(self) -> None:
+        self._note_jumps()
         machine, now = self._machine, _clock.now()
         until = NEVER
         if self._is_stalled(now):
@@ -222,6 +229,11 @@ class LeaseKeeper:
         self._wait(min(until, self._confirm_at) if self._has_news() else until)
         self._confirm()
         self._apply_effects()
+
+    def _note_jumps(self) -> None:
+        if (total := _clock.jumps.total()) > self._machine.jumps:
+            self._apply_effects()
+            self._machine.note_jumps(total, _clock.now())
 
     def _wait(self, until: int) -> None:
         """Waits for the tasks and the mailbox, and serves those that are ready."""
@@ -311,6 +323,7 @@ class LeaseKeeper:
 
     def _drop_expired(self, guard: Guard) -> None:
         """A guard saw the lease expire. A renewal that has arrived just then does not count."""
+        self._note_jumps()
         self._machine.tick(_clock.now())
         self._apply_effects()
         if self.guards.get(guard._granted[0]) is guard:
@@ -346,6 +359,7 @@ class LeaseKeeper:
             return
         if response.status == 200:
             self._log.report_success(response)
+            self._note_jumps()
             self._machine.handle_response(number, response.body, _clock.now())
             self._note_key_names(response.body)
             accepts = response.body.get("accepts") or ()
@@ -376,12 +390,12 @@ class LeaseKeeper:
 
     def _stop_if_replaced(self) -> None:
         """A new cluster does not know this lease, and grants the partitions to others."""
-        identity, deadline = self._http.identity, self._machine.deadline
-        if deadline is None:
+        identity = self._http.identity
+        if self._machine.deadline is None:
             return
         if identity.replacement.is_confirmed():
             self._say(logging.ERROR, "the cluster has been replaced, so this member ends its lease")
-            identity.stays_until = deadline
+            identity.stays_until = self._held_until
             self._machine.expire(_clock.now())
         elif identity.replacement.is_suspected():
             self._machine.hurry_retry(_clock.now())
@@ -440,7 +454,8 @@ class LeaseKeeper:
     def _apply(self, effect: Effect) -> None:
         listener = self._listener
         if isinstance(effect, Lease):
-            self.deadline = effect.deadline
+            self.deadline = effect.deadline + self._machine.jumps
+            self._held_until = effect.deadline
         elif isinstance(effect, Grant):
             new = {
                 p: Guard(self, *p, token, self._key_names.get((p, token)))
@@ -459,11 +474,11 @@ class LeaseKeeper:
             listener.post(partial(listener.on_revoked, guards))
         elif isinstance(effect, Lose):
             guards = self._stop(effect.granted)
-            listener.post(partial(listener.on_lost, guards, effect.reason, self.deadline))
+            listener.post(partial(listener.on_lost, guards, effect.reason, self._held_until))
         elif isinstance(effect, Stop):
             self._say(logging.INFO, f"released {names(self._stop(effect.granted))}")
         elif isinstance(effect, Cap):
-            self.guards[effect.granted[0]]._cap = effect.at
+            self.guards[effect.granted[0]]._cap = effect.at + self._machine.jumps
         elif isinstance(effect, Joined):
             listener.post(listener.on_joined)
         elif isinstance(effect, UpcomingEffect):

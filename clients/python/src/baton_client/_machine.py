@@ -133,6 +133,8 @@ class Ticket:
 
     number: int
     sent_at: int
+    # The value of `Machine.jumps` when it was sent.
+    jumps: int
     revision: int
     wait_ms: int
     # The value of `Machine._news` that it reports.
@@ -179,6 +181,9 @@ class Machine:
     # Revision of the newest assignment received. A leave carries it.
     seen: int = 0
     in_flight: Ticket | None = None
+    # The sum of the wall clock's jumps that is accounted for. A time of an effect plus this sum is
+    # a time of the lease clock.
+    jumps: int = 0
     _phase: Literal["joining", "joined", "losing", "leaving"] = "joining"
     # 0 while the member is not in the group.
     _epoch: int = 0
@@ -259,6 +264,19 @@ class Machine:
         """Shortens the pause after a failed heartbeat."""
         self._due = min(self._due, now + HURRIED_RETRY_MS * MS)
 
+    def note_jumps(self, total: int, now: int) -> None:
+        """Counts the wall clock's new forward jumps against the lease, and renews it at once.
+
+        The effects must be carried out first, because their times go with the former sum.
+        """
+        if (jump := total - self.jumps) <= 0:
+            return
+        self.jumps = total
+        self._caps = {partition: cap - jump for partition, cap in self._caps.items()}
+        if self._deadline is not None:
+            self._deadline -= jump
+            self._report_news(now)
+
     def take_effects(self) -> list[Effect]:
         """What the driver has to carry out, in order."""
         effects, self._effects = self._effects, []
@@ -304,6 +322,7 @@ class Machine:
         ticket = Ticket(
             number=self._last_ticket,
             sent_at=now,
+            jumps=self.jumps,
             revision=self.seen if joins else self._applied,
             wait_ms=wait_ms,
             news=self._news,
@@ -484,8 +503,8 @@ class Machine:
         return ticket
 
     def _accepted(self, ticket: Ticket, response: Json, now: int) -> None:
-        # The lease counts from the time at which the heartbeat was sent.
-        deadline = ticket.sent_at + response["lease_ms"] * MS
+        # The lease counts from the time at which the heartbeat was sent, and so do jumps.
+        deadline = ticket.sent_at - (self.jumps - ticket.jumps) + response["lease_ms"] * MS
         is_newer = response["assignment_revision"] > self.seen
         if now >= deadline or (is_newer and response.get("assignment") is None):
             return self._schedule_retry(now, None)
