@@ -1,9 +1,14 @@
-// A clock that counts the time during which the machine is suspended. A lease needs it.
+// The clock of timers, and the lease clock.
 //
-// On macOS and Windows `hrtime` counts that time. On Linux only `/proc/uptime` does, but sandboxes
-// hide, freeze or fake that file. So the clock is `hrtime` plus the largest lead that the file has
-// had over it: it never runs slower than `hrtime`, and a file that fails adds nothing.
+// `now` counts the time during which the machine is suspended. It misses the pause of a checkpointed
+// container, which shows only as a jump of the wall clock. So `leaseNow` adds the forward jumps.
+//
+// On macOS and Windows `hrtime` counts a suspension. On Linux only `/proc/uptime` does, but
+// sandboxes hide, freeze or fake that file. So the clock is `hrtime` plus the largest lead that the
+// file has had over it: it never runs slower than `hrtime`, and a file that fails adds nothing.
 import { openSync, readSync } from 'node:fs';
+import { runInNewContext } from 'node:vm';
+import { Jumps } from './jumps.js';
 
 /** An uptime above this many seconds is not real. */
 const UPTIME_MAX = 1e10;
@@ -12,6 +17,8 @@ const file = openUptime();
 /** In microseconds. */
 let lead: BigInt64Array = new BigInt64Array(new SharedArrayBuffer(8));
 lead[0] = measureLead() ?? 0n;
+// Not the global `Date`. If a test framework fakes it, the threads would disagree about the time.
+export const jumps = new Jumps(now, runInNewContext('Date.now') as () => number);
 
 /** The clock is late by less than this, in milliseconds. */
 export const STEP = file === undefined ? 0 : 10;
@@ -27,13 +34,25 @@ export function now(): number {
   return Number(process.hrtime.bigint() / 1_000n + known) / 1_000;
 }
 
-/** The memory that another thread passes to `useClock`, to read the same times as this one. */
-export function sharedClock(): BigInt64Array {
-  return lead;
+/** The time with which guards compare their deadlines. */
+export function leaseNow(): number {
+  const time = now();
+  return time + jumps.total(time);
 }
 
-export function useClock(shared: BigInt64Array): void {
-  lead = shared;
+/** The memory that another thread passes to `useClock`, to read the same times as this one. */
+export interface SharedClock {
+  lead: BigInt64Array;
+  jumps: BigInt64Array;
+}
+
+export function sharedClock(): SharedClock {
+  return { lead, jumps: jumps.memory };
+}
+
+export function useClock(shared: SharedClock): void {
+  lead = shared.lead;
+  jumps.memory = shared.jumps;
 }
 
 function openUptime(): number | undefined {

@@ -1,6 +1,6 @@
 import { inspect } from 'node:util';
 import { Admission } from './admission.js';
-import { now, STEP } from './clock.js';
+import { leaseNow, STEP } from './clock.js';
 import { hasMark, invalidSetting, Lost, mark } from './errors.js';
 
 // Shared by the ESM and the CommonJS build.
@@ -159,7 +159,7 @@ export class Guard {
   }
 
   #isValid(): boolean {
-    this.hasExpired ||= now() + STEP >= this.#owner.endOf(this);
+    this.hasExpired ||= leaseNow() + STEP >= this.#owner.endOf(this);
     return !this.hasExpired;
   }
 }

@@ -105,6 +105,8 @@ export type Outcome = { response: Response } | { problem: Problem } | null;
 interface Ticket {
   number: number;
   sentAt: number;
+  /** The value of `jumps` when it was sent. */
+  jumps: number;
   revision: number;
   wait: number;
   /** The value of `#news` that it reports. */
@@ -142,6 +144,7 @@ export class Machine {
   #assignment = new Map<string, Granted>();
   #owned = new Map<string, Owned>();
   #deadline: number | undefined;
+  #jumps = 0;
   #interval = 1_000;
   #lease = 0;
   #inFlight: Ticket | undefined;
@@ -195,6 +198,30 @@ export class Machine {
     return this.#givenUp.size;
   }
 
+  /**
+   * The sum of the wall clock's jumps that is accounted for. The time of an effect plus this sum is
+   * a time of the lease clock.
+   */
+  get jumps(): number {
+    return this.#jumps;
+  }
+
+  /**
+   * Counts the wall clock's new forward jumps against the lease, and renews it at once. The effects
+   * must be carried out first, because their times go with the former sum.
+   */
+  noteJumps(total: number, now: number): void {
+    const jump = total - this.#jumps;
+    if (jump <= 0) return;
+    this.#jumps = total;
+    for (const owned of this.#owned.values()) {
+      if (owned.cap !== undefined) owned.cap -= jump;
+    }
+    if (this.#deadline === undefined) return;
+    this.#deadline -= jump;
+    this.#reportNews(now);
+  }
+
   takeEffects(): Effect[] {
     return this.#effects.splice(0);
   }
@@ -234,6 +261,7 @@ export class Machine {
     const ticket: Ticket = {
       number: ++this.#lastTicket,
       sentAt: now,
+      jumps: this.#jumps,
       revision: joins ? this.seen : this.#applied,
       wait,
       news: this.#news,
@@ -449,8 +477,8 @@ export class Machine {
   }
 
   #accepted(ticket: Ticket, response: Response, now: number): void {
-    // The lease counts from the time at which the heartbeat was sent.
-    const deadline = ticket.sentAt + response.lease_ms;
+    // The lease counts from the time at which the heartbeat was sent, and so do jumps.
+    const deadline = ticket.sentAt - (this.#jumps - ticket.jumps) + response.lease_ms;
     const isNewer = response.assignment_revision > this.seen;
     if (now >= deadline || (isNewer && response.assignment === null)) {
       this.#scheduleRetry(now, undefined);

@@ -4,7 +4,7 @@ import { hostname } from 'node:os';
 import { clearInterval, setInterval } from 'node:timers';
 import { Worker } from 'node:worker_threads';
 import { notServing } from './admission.js';
-import { now, sharedClock, STEP } from './clock.js';
+import { leaseNow, now, sharedClock, STEP } from './clock.js';
 import { adopt, BatonError, describe, hasMark, invalidSetting, Lost, mark } from './errors.js';
 import { sleep, TIMER_MAX, type CommittedOffset, type Guard, type Owner } from './guard.js';
 import type { Answer, Failure } from './http.js';
@@ -197,7 +197,7 @@ export class Member<State = void> {
 
   /** Whether the member has a valid lease now, with or without partitions. */
   get connected(): boolean {
-    return !this.#hasEnded && now() + STEP < this.#times.deadline;
+    return !this.#hasEnded && leaseNow() + STEP < this.#times.deadline;
   }
 
   /**

@@ -1,4 +1,5 @@
 // What the program and the lease thread share: memory that both read at any time, and messages.
+import type { SharedClock } from './clock.js';
 import type { Config } from './machine.js';
 import type { Preparation, PreparationId } from './machine/upcoming.js';
 import type { Answer, Failure, Settings } from './http.js';
@@ -13,6 +14,7 @@ const HEADER = 3;
  * Times that both threads read, as whole milliseconds: the end of the lease, and when the event loop
  * of the program ran last. For each owned partition a slot has its token and the time at which its
  * use ends, or 0 if it lasts as long as the lease. A flag is set while heartbeats are failing.
+ * The ends are times of the lease clock.
  */
 export class SharedTimes {
   readonly #numbers: BigInt64Array;
@@ -94,7 +96,7 @@ export interface ThreadData {
   http: Settings;
   times: SharedArrayBuffer;
   loads: SharedArrayBuffer;
-  clock: BigInt64Array;
+  clock: SharedClock;
   stallTimeout: number;
   finishTimeout: number;
 }

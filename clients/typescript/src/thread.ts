@@ -1,7 +1,7 @@
 // Renews the lease on a thread of its own, so that a busy program keeps its partitions.
 import { randomBytes } from 'node:crypto';
 import { parentPort, workerData } from 'node:worker_threads';
-import { now, useClock } from './clock.js';
+import { jumps, now, useClock } from './clock.js';
 import { Client, groupPath, noAnswer, type Answer, type Failure } from './http.js';
 import { Meter, SharedLoads } from './load.js';
 import { hex128, Machine } from './machine.js';
@@ -14,6 +14,8 @@ import { Stalls } from './stalls.js';
 const LEAVE_MS = 5_000;
 /** How soon the thread notices that a blocked event loop runs again. */
 const STALLED_MS = 50;
+/** How soon the thread notices a jump of the wall clock. */
+const JUMPS_MS = 250;
 /** So many partitions are given up at a time. With their reasons they fit into a heartbeat. */
 const GIVE_UP_MAX = 500;
 
@@ -48,6 +50,11 @@ const lost = new Set<string>();
 let toGiveUp: GiveUp[] = [];
 /** The ticket of the heartbeat whose response counts. */
 let awaited: number | undefined;
+/**
+ * Until when the cluster may hold the partitions. A jump does not move it: after a mere step of the
+ * wall clock, the cluster's lease is still running.
+ */
+let heldUntil = -1;
 let timer: NodeJS.Timeout | undefined;
 let phase: 'running' | 'stopping' | 'leaving' = 'running';
 /** The causes of failure that are in the log since the last accepted heartbeat. */
@@ -66,9 +73,19 @@ function name([topic, partition, token]: Grant): string {
   return `${topic}:${partition}:${token}`;
 }
 
+/** Returns whether there was a new jump. */
+function noteJumps(): boolean {
+  const total = jumps.total();
+  if (total <= machine.jumps) return false;
+  applyEffects();
+  machine.noteJumps(total, now());
+  return true;
+}
+
 function step(): void {
   clearTimeout(timer);
   if (phase === 'leaving') return;
+  noteJumps();
   const time = now();
   machine.tick(time);
   times.isCutOff = machine.isCutOff;
@@ -119,6 +136,7 @@ async function send(next: Heartbeat): Promise<void> {
     post({ kind: 'refused', failure: answer.failure });
     return;
   }
+  noteJumps();
   const { seen } = machine;
   machine.handleResponse(next.ticket, outcome(answer, joins), now());
   // The machine can ignore a response, and then still grants from the assignment before it.
@@ -142,7 +160,7 @@ function stopIfReplaced(): void {
   if (identity.replacement.isConfirmed()) {
     const text = 'the cluster has been replaced, so this member ends its lease';
     post({ kind: 'log', level: 'error', text });
-    identity.staysUntil = times.deadline;
+    identity.staysUntil = heldUntil;
     machine.expire(now());
   } else if (identity.replacement.isSuspected()) machine.hurryRetry(now());
 }
@@ -222,7 +240,8 @@ function applyEffects(): void {
 function apply(effect: Effect): void {
   switch (effect[0]) {
     case 'lease':
-      times.deadline = effect[1];
+      times.deadline = effect[1] + machine.jumps;
+      heldUntil = effect[1];
       break;
     case 'grant':
       post({ kind: 'grant', grants: effect[1].map(take) });
@@ -245,11 +264,11 @@ function apply(effect: Effect): void {
         granted: effect[1].map(withKey),
         reason: effect[2],
         // A taken partition's own lease has expired already.
-        heldUntil: effect[2] === 'taken' ? -1 : times.deadline,
+        heldUntil: effect[2] === 'taken' ? -1 : heldUntil,
       });
       break;
     case 'cap':
-      for (const granted of effect[1]) setEnd(granted, effect[2]);
+      for (const granted of effect[1]) setEnd(granted, effect[2] + machine.jumps);
       break;
     case 'prepare':
       post({ kind: 'prepare', preparations: effect[1] });
@@ -402,4 +421,7 @@ port.on('message', (message: ToThread) => {
   }
   step();
 });
+setInterval(() => {
+  if (noteJumps()) step();
+}, JUMPS_MS).unref();
 step();

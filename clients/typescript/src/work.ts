@@ -1,6 +1,6 @@
 // Runs the handler for each grant: retries it, stops it, and reports when it has returned.
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { now, STEP } from './clock.js';
+import { leaseNow, now, STEP } from './clock.js';
 import { describe, invalidSetting, Lost } from './errors.js';
 import { Guard, sleep, type Owner } from './guard.js';
 import type { SharedLoads } from './load.js';
@@ -148,7 +148,7 @@ export class Handlers {
   /** Gives up the partitions that are held without work, or names them in the log. */
   watch(): void {
     const { progressTimeout } = this.context;
-    const time = now();
+    const time = leaseNow();
     // Keys come and go, so their pauses must not pile up.
     for (const [id, { until }] of this.#backoffs) {
       if (performance.now() >= until + BACKOFF_RETENTION_MS) this.#backoffs.delete(id);

@@ -7,6 +7,7 @@ import { openSync, readFileSync, writeSync } from 'node:fs';
 import { connect } from 'node:net';
 import { createInterface } from 'node:readline';
 import { parseArgs } from 'node:util';
+import { jumps } from '../dist/clock.js';
 import { Lost, Member, sleep } from '../dist/index.js';
 
 const text = { type: 'string' };
@@ -96,7 +97,7 @@ function handler(member, label, sink) {
         const answer = await sink.send(() => {
           // The time is taken before the check, so the write began under the lease.
           const at = time();
-          const deadline = BigInt(Math.floor(member().endOf(guard))) * 1_000_000n;
+          const deadline = BigInt(Math.floor(member().endOf(guard)) - jumps.total()) * 1_000_000n;
           guard.check();
           used = at;
           log('lease', at, label, deadline);
