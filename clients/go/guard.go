@@ -106,7 +106,7 @@ func (g *Guard) validity() time.Duration {
 func (g *Guard) remaining() time.Duration {
 	// The deadline is read first: when a lease expires, the guards end before a later join moves it.
 	deadline := g.owner.Deadline()
-	return max(min(deadline, time.Duration(g.end.Load()))-clock.Now(), 0)
+	return max(min(deadline, time.Duration(g.end.Load()))-clock.LeaseNow(), 0)
 }
 
 // Active is false once the handler must return. It stays true while a release waits for requests.

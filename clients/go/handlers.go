@@ -140,7 +140,7 @@ func (h *handlers) lose(grants []machine.Grant, reason string) {
 	}
 	h.stop(grants, ErrLost)
 	// Rejoining frees the partitions, so it waits for requests until the old lease expires.
-	heldUntil := h.Deadline()
+	heldUntil := h.heldUntil
 	if reason == "taken" {
 		heldUntil = 0 // The partition's own lease has expired already.
 	}

@@ -88,6 +88,7 @@ func (l *lease) receive(ticket int, joins bool, r *machine.Response, f *transpor
 	default:
 		l.logFailure(f)
 	}
+	l.noteJumps()
 	l.machine.HandleOutcome(ticket, outcome, clock.Now())
 	if f != nil && joins {
 		l.followMajority()
@@ -114,7 +115,7 @@ func (l *lease) followMajority() {
 func (l *lease) stopIfReplaced() {
 	if l.client.IsReplaced() {
 		l.log.write(slog.LevelError, "the cluster has been replaced, so this member drops its lease")
-		l.client.StayUntil(l.Deadline())
+		l.client.StayUntil(l.heldUntil)
 		l.machine.Expire(clock.Now())
 	} else if l.client.SuspectsReplacement() {
 		l.machine.HurryRetry(clock.Now())

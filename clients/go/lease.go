@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// watchInterval also bounds how late the loop notices a suspension, which timers do not count.
+	// tickInterval bounds how late the loop notices a jump of the wall clock or a suspension.
+	tickInterval  = 250 * time.Millisecond
 	watchInterval = 500 * time.Millisecond
 	// Each report causes a heartbeat that lists all partitions. So it waits in proportion to their
 	// number, and takes along what happens meanwhile.
@@ -54,6 +55,9 @@ type lease struct {
 	heartbeats   heartbeats
 	// When the loop has to step the machine, report what has stopped, and look for hung work.
 	stepAt, reportAt, watchAt time.Duration
+	// heldUntil is until when the cluster may hold the partitions. A jump does not move it: after a
+	// mere step of the wall clock, the cluster's lease is still running.
+	heldUntil time.Duration
 	// abandonAt is the end of the shutdown timeout.
 	abandonAt time.Duration
 }
@@ -86,7 +90,7 @@ func random() machine.Random {
 	return machine.Random{High: binary.BigEndian.Uint64(b[:]), Low: binary.BigEndian.Uint64(b[8:])}
 }
 
-// Deadline is the end of the lease, or 0 without one.
+// Deadline is the end of the lease on the lease clock, or 0 without one.
 func (l *lease) Deadline() time.Duration { return time.Duration(l.deadline.Load()) }
 
 // Warn writes to the member's log.
@@ -128,7 +132,8 @@ func (l *lease) run(stop context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for hasStopped := false; !hasStopped && l.err == nil && clock.Now() < l.abandonAt; {
-		timer.Reset(min(l.stepAt, l.reportAt, l.watchAt, l.abandonAt, l.stalls.due) - clock.Now())
+		now := clock.Now()
+		timer.Reset(min(l.stepAt, l.reportAt, l.watchAt, l.abandonAt, l.stalls.due, now+tickInterval) - now)
 		select {
 		case <-timer.C:
 		case <-l.wake:
@@ -147,6 +152,7 @@ func (l *lease) turn() bool {
 	for _, f := range posted {
 		f()
 	}
+	l.noteJumps()
 	now := clock.Now()
 	if now >= l.watchAt {
 		l.watchAt = now + watchInterval
@@ -173,6 +179,14 @@ func (l *lease) turn() bool {
 	l.applyEffects()
 	l.stepAt = l.machine.NextWakeup()
 	return l.machine.CanLeave()
+}
+
+func (l *lease) noteJumps() {
+	if total := clock.Jumps(); total > l.machine.Jumps() {
+		l.applyEffects()
+		l.machine.NoteJumps(total, clock.Now())
+		l.stepAt = 0
+	}
 }
 
 func (l *lease) stop() {
@@ -213,7 +227,8 @@ func (l *lease) applyEffects() {
 	for _, e := range l.machine.TakeEffects() {
 		switch e.Kind {
 		case machine.Lease:
-			l.deadline.Store(int64(e.At))
+			l.deadline.Store(int64(e.At + l.machine.Jumps()))
+			l.heldUntil = e.At
 		case machine.Granted:
 			l.handlers.start(e.Grants)
 		case machine.Revoke:
@@ -223,7 +238,7 @@ func (l *lease) applyEffects() {
 		case machine.Lose:
 			l.handlers.lose(e.Grants, e.Reason)
 		case machine.Cap:
-			l.handlers.setEnd(e.Grants, e.At)
+			l.handlers.setEnd(e.Grants, e.At+l.machine.Jumps())
 		case machine.Incarnation:
 			l.offsets.identify(l.machine.Identity())
 		case machine.Prepare:

@@ -111,7 +111,7 @@ func (m *Member) Ended() bool {
 }
 
 // Connected reports whether the member has a valid lease, with or without partitions.
-func (m *Member) Connected() bool { return clock.Now() < m.lease.Deadline() }
+func (m *Member) Connected() bool { return clock.LeaseNow() < m.lease.Deadline() }
 
 // Ready reports whether the member is connected and able to take partitions. It is meant for
 // readiness probes.

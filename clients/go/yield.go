@@ -36,6 +36,6 @@ func (l *lease) yield() {
 
 // isInDanger reports whether a heartbeat is overdue, and the lease expires soon.
 func (l *lease) isInDanger(now time.Duration) bool {
-	left := l.Deadline() - now
+	left := l.Deadline() - clock.Jumps() - now
 	return time.Duration(l.due.Load()) < now && 0 < left && left < yieldWithin
 }

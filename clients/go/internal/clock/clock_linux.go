@@ -14,7 +14,7 @@ var _, hasBoottime = boottime()
 // Now is the time since an unknown start.
 func Now() time.Duration {
 	if !hasBoottime {
-		return portable()
+		return monotonic()
 	}
 	now, ok := boottime()
 	if !ok {

@@ -5,4 +5,4 @@ package clock
 import "time"
 
 // Now is the time since an unknown start.
-func Now() time.Duration { return portable() }
+func Now() time.Duration { return monotonic() }

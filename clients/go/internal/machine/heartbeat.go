@@ -31,6 +31,8 @@ type Heartbeat struct {
 type ticket struct {
 	number int
 	sentAt time.Duration
+	// jumps is the sum that was accounted for when it was sent.
+	jumps  time.Duration
 	waitMs int64
 	news   int
 	// states: it has statements. leaves: it says that the member leaves.
@@ -51,6 +53,7 @@ func (m *Machine) NextHeartbeat(now time.Duration) *Heartbeat {
 	t := &ticket{
 		number: m.lastTicket,
 		sentAt: now,
+		jumps:  m.jumps,
 		waitMs: max(0, longest-m.random(longest/10+1)),
 		news:   m.news,
 		states: m.epoch > 0 && m.canState,

@@ -2,7 +2,7 @@
 // clock and does no I/O.
 //
 // It does the same as the state machine of the Rust library, step by step, and its test replays
-// recorded steps of that one. Times are readings of the lease clock.
+// recorded steps of that one. Times are readings of clock.Now.
 package machine
 
 import (
@@ -75,6 +75,8 @@ type Machine struct {
 	upcoming upcoming
 	effects  []Effect
 
+	// jumps is the sum of the wall clock's jumps that is accounted for.
+	jumps time.Duration
 	// deadline is the end of the lease, or Never without one.
 	deadline                           time.Duration
 	intervalMs, leaseMs, rejoinAfterMs int64
@@ -150,6 +152,29 @@ func (m *Machine) HurryRetry(now time.Duration) { m.due = min(m.due, now+millis(
 
 // Expire ends the lease early. The member joins again when it has stopped all partitions.
 func (m *Machine) Expire(now time.Duration) { m.loseAll("lapsed", now, now, 0) }
+
+// Jumps is the sum of the wall clock's jumps that is accounted for. The time of an effect plus this
+// sum is a time of the lease clock.
+func (m *Machine) Jumps() time.Duration { return m.jumps }
+
+// NoteJumps counts the wall clock's new forward jumps against the lease, and renews it at once. The
+// effects must be carried out first, because their times go with the former sum.
+func (m *Machine) NoteJumps(total, now time.Duration) {
+	jump := total - m.jumps
+	if jump <= 0 {
+		return
+	}
+	m.jumps = total
+	for _, o := range m.owned {
+		if o.cap != Never {
+			o.cap -= jump
+		}
+	}
+	if m.deadline != Never {
+		m.deadline -= jump
+		m.reportNews(now)
+	}
+}
 
 // TakeEffects returns what the driver has to carry out, in order.
 func (m *Machine) TakeEffects() []Effect {

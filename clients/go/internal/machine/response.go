@@ -47,8 +47,8 @@ func (m *Machine) scorePoll(outcome Outcome) {
 }
 
 func (m *Machine) accepted(t *ticket, r *Response, now time.Duration) {
-	// The lease counts from the time at which the heartbeat was sent.
-	deadline := t.sentAt + millis(r.LeaseMs)
+	// The lease counts from the time at which the heartbeat was sent, and so do jumps.
+	deadline := t.sentAt - (m.jumps - t.jumps) + millis(r.LeaseMs)
 	isNewer := r.AssignmentRevision > m.seen
 	if now >= deadline || (isNewer && r.Assignment == nil) {
 		m.scheduleRetry(now, 0)
