@@ -21,9 +21,9 @@ import java.util.concurrent.atomic.DoubleAdder;
 public final class Guard {
   private static final Duration OFFSET_TIMEOUT = Duration.ofSeconds(5);
 
-  /** What stands behind a guard: a member, or a fake. Times are those of the lease clock. */
+  /** What stands behind a guard: a member, or a fake. */
   interface Owner {
-    /** The end of the lease, or 0 without one. */
+    /** The end of the lease on the lease clock, or 0 without one. */
     long deadline();
 
     void commit(Place place, long token, long offset, String metadata, long end);
@@ -39,7 +39,7 @@ public final class Guard {
   final Admission admission = new Admission();
   final DoubleAdder load = new DoubleAdder();
   volatile boolean countsLoad;
-  /** When the use ends even if the lease is renewed. */
+  /** When the use ends even if the lease is renewed, on the lease clock. */
   volatile long end = Machine.NEVER;
   /** Final, even if a late renewal extends the lease: the handler may have quit. */
   volatile boolean hasExpired;
@@ -237,7 +237,7 @@ public final class Guard {
   long nanosLeft() {
     // The deadline is read first: when a lease expires, guards end before a later join moves it.
     long deadline = owner.deadline();
-    return Math.max(Math.min(deadline, end) - Clock.STEP - Clock.now(), 0);
+    return Math.max(Math.min(deadline, end) - Clock.STEP - Clock.leaseNow(), 0);
   }
 
   private boolean isInHandler() {

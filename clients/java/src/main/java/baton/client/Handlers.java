@@ -141,7 +141,7 @@ final class Handlers {
     stop(grants, true);
     // Rejoining frees the partitions, so it waits for requests until the old lease expires. A taken
     // partition's own lease has expired already.
-    long heldUntil = reason.equals("taken") ? 0 : lease.deadline();
+    long heldUntil = reason.equals("taken") ? 0 : lease.heldUntil;
     lease.after(LOST_HANDLER_TIMEOUT, () -> {
       List<Work> hung = lost.stream().filter(w -> !w.isConfirmed && w.isDrained).toList();
       lease.log.about(places(hung), Level.ERROR,

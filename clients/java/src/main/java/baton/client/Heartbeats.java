@@ -114,6 +114,7 @@ final class Heartbeats {
     // Another node may accept the token before the lease expires.
     boolean isRefused = failure != null && (joins || !failure.is("UNAUTHENTICATED"));
     Json problem = isRefused ? failure.problem() : null;
+    lease.noteJumps();
     lease.machine.handleOutcome(ticket, response, problem, Clock.now());
     if (failure != null && joins) {
       followMajority();
@@ -140,7 +141,7 @@ final class Heartbeats {
   private void stopIfReplaced() {
     if (lease.client.replacement().isConfirmed()) {
       lease.log.write(Level.ERROR, "the cluster has been replaced, so this member drops its lease");
-      staysUntil = lease.deadline();
+      staysUntil = lease.heldUntil;
       lease.machine.expire(Clock.now());
     } else if (lease.client.replacement().isSuspected()) {
       lease.machine.hurryRetry(Clock.now());

@@ -32,7 +32,8 @@ final class Lease implements Guard.Owner {
   /** The member whose handler the current thread runs. */
   static final ThreadLocal<Lease> CALLER = new ThreadLocal<>();
 
-  /** Also bounds how late the loop notices a suspension, which timers do not count. */
+  /** Bounds how late the loop notices a jump of the wall clock or a suspension. */
+  private static final long TICK_INTERVAL = 250_000_000;
   private static final long WATCH_INTERVAL = 500_000_000;
   /** A report causes a heartbeat that lists all partitions, so it waits in proportion to them. */
   static final long REPORT_DELAY_PER_PARTITION = 25_000;
@@ -56,6 +57,11 @@ final class Lease implements Guard.Owner {
   volatile BatonException error;
   /** A handler was still running at the end. */
   volatile boolean hasTimedOut;
+  /**
+   * Until when the cluster may hold the partitions. A jump does not move it: after a mere step of
+   * the wall clock, the cluster's lease is still running.
+   */
+  long heldUntil;
 
   private final Heartbeats heartbeats = new Heartbeats(this);
   private final Starvation starvation = new Starvation();
@@ -179,15 +185,27 @@ final class Lease implements Guard.Owner {
     stepAt = 0;
   }
 
+  void noteJumps() {
+    long total = Clock.jumps();
+    if (total > machine.jumps()) {
+      applyEffects();
+      machine.noteJumps(total, Clock.now());
+      scheduleStep();
+    }
+  }
+
   void applyEffects() {
     for (Effect e : machine.takeEffects()) {
       switch (e.kind()) {
-        case LEASE -> deadline = e.at();
+        case LEASE -> {
+          deadline = e.at() + machine.jumps();
+          heldUntil = e.at();
+        }
         case GRANT -> handlers.start(e.grants());
         case REVOKE -> handlers.stop(e.grants(), false);
         case STOP -> handlers.setEnd(e.grants(), 0);
         case LOSE -> handlers.lose(e.grants(), e.reason());
-        case CAP -> handlers.setEnd(e.grants(), e.at());
+        case CAP -> handlers.setEnd(e.grants(), e.at() + machine.jumps());
         case INCARNATION -> offsets.identify(machine.memberId(), machine.incarnation());
         case PREPARE -> preparations.add(e.preparations());
         case USE -> preparations.use(e.preparations());
@@ -207,7 +225,7 @@ final class Lease implements Guard.Owner {
       while (!turn() && error == null && Clock.now() < abandonAt) {
         long next = min(min(min(stepAt, stalls.due), reportAt), min(watchAt, abandonAt));
         next = timers.isEmpty() ? next : min(next, timers.peek().at);
-        Runnable task = posted.poll(next - Clock.now(), TimeUnit.NANOSECONDS);
+        Runnable task = posted.poll(min(next - Clock.now(), TICK_INTERVAL), TimeUnit.NANOSECONDS);
         if (task != null) {
           task.run();
         }
@@ -244,6 +262,7 @@ final class Lease implements Guard.Owner {
     List<Runnable> tasks = new ArrayList<>();
     posted.drainTo(tasks);
     tasks.forEach(Runnable::run);
+    noteJumps();
     long now = Clock.now();
     while (!timers.isEmpty() && timers.peek().at <= now) {
       timers.remove().task.run();

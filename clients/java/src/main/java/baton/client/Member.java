@@ -68,7 +68,7 @@ public final class Member implements AutoCloseable {
 
   /** Returns whether the member has a valid lease, with or without partitions. */
   public boolean isConnected() {
-    return Clock.now() < supervisor.lease.deadline();
+    return Clock.leaseNow() < supervisor.lease.deadline();
   }
 
   /**

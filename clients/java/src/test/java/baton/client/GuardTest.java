@@ -5,7 +5,9 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import baton.client.internal.Clock;
 import baton.client.internal.Machine;
+import baton.client.internal.WallClock;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
 import java.util.Optional;
@@ -62,6 +64,17 @@ class GuardTest {
     assertThrows(LostException.class, guard::check);
     guard.end = Machine.NEVER;
     assertThrows(LostException.class, () -> guard.commit(1));
+  }
+
+  @Test
+  void theFirstCheckAfterAJumpOfTheWallClockFails() {
+    guard.end = Clock.leaseNow() + Duration.ofMinutes(60).toNanos();
+    for (int minutes : new int[] {30, -120}) {
+      WallClock.step(Duration.ofMinutes(minutes));
+      assertEquals(30, guard.remaining().toSeconds() / 60.0, 1);
+    }
+    WallClock.step(Duration.ofMinutes(31));
+    assertThrows(LostException.class, guard::check);
   }
 
   @Test

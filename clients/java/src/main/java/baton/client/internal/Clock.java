@@ -10,11 +10,15 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 
 /**
- * The lease clock, which counts the time during which the machine is suspended.
+ * The clock of timers, and the lease clock.
  *
- * <p>{@code nanoTime} does not. On Linux {@code /proc/uptime} does, but sandboxes hide, freeze or
- * fake that file. So the clock is {@code nanoTime} plus the largest lead that the file, or without
- * it the wall clock, has had: it never runs slower than {@code nanoTime}.
+ * <p>{@link #now} counts the time during which the machine is suspended, which {@code nanoTime}
+ * does not. On Linux {@code /proc/uptime} does, but sandboxes hide, freeze or fake that file. So
+ * the clock is {@code nanoTime} plus the largest lead that the file has had: it never runs slower
+ * than {@code nanoTime}.
+ *
+ * <p>The pause of a checkpointed container, and a suspension without that file, show only as a jump
+ * of the wall clock. So {@link #leaseNow} adds the wall clock's forward jumps.
  */
 public final class Clock {
   /** The clock is late by less than this. */
@@ -25,12 +29,14 @@ public final class Clock {
   /** An open file that no thread is reading. Not a channel, which an interruption would close. */
   private static final AtomicReference<RandomAccessFile> SPARE = new AtomicReference<>();
   private static final boolean HAS_UPTIME = uptime() > 0;
-  private static final long FIRST_LEAD = otherClock() - ticks();
+  private static final long FIRST_LEAD = uptime() - ticks();
   private static final AtomicLong LEAD = new AtomicLong();
 
   private record Reading(long ticks, long wallMs) {}
 
   private static volatile Reading last = new Reading(0, 0);
+
+  static final Jumps JUMPS = new Jumps(Clock::now, () -> System.currentTimeMillis() * MS);
 
   private Clock() {}
 
@@ -39,10 +45,20 @@ public final class Clock {
     Reading reading = last;
     long wallMs = System.currentTimeMillis();
     // A suspension moves the wall clock, so one reading in each millisecond is enough.
-    if (wallMs != reading.wallMs || ticks() - reading.ticks > MS) {
+    if (HAS_UPTIME && (wallMs != reading.wallMs || ticks() - reading.ticks > MS)) {
       read(wallMs);
     }
     return ticks() + LEAD.get();
+  }
+
+  /** The sum of the wall clock's forward jumps before this call. It never decreases. */
+  public static long jumps() {
+    return JUMPS.total();
+  }
+
+  /** The time with which guards compare their deadlines. */
+  public static long leaseNow() {
+    return jumps() + now();
   }
 
   /** The time after a duration, which can be of any length. */
@@ -56,16 +72,12 @@ public final class Clock {
 
   private static void read(long wallMs) {
     long began = ticks();
-    long other = otherClock();
+    long other = uptime();
     if (other > 0) {
       // The ticks are read second, so a pause between both readings makes the lead smaller.
       LEAD.accumulateAndGet(other - ticks() - FIRST_LEAD, Math::max);
       last = new Reading(began, wallMs);
     }
-  }
-
-  private static long otherClock() {
-    return HAS_UPTIME ? uptime() : System.currentTimeMillis() * MS;
   }
 
   /** It takes no lock, for which the lease thread would queue behind handlers that get no turn. */

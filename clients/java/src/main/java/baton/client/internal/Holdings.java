@@ -73,6 +73,12 @@ final class Holdings {
     return next;
   }
 
+  void moveCapsEarlier(long jump) {
+    for (Owned o : owned.values()) {
+      o.cap = o.cap == Machine.NEVER ? o.cap : o.cap - jump;
+    }
+  }
+
   void expireCaps(long now) {
     for (Owned o : owned.values()) {
       if (o.use != Use.LOST && now >= o.cap) {

@@ -15,7 +15,7 @@ import java.util.function.Supplier;
 
 /**
  * The member's side of the group protocol, without a clock or I/O. It does the same as the state
- * machine of the Rust library, step by step. Times are nanoseconds of the lease clock.
+ * machine of the Rust library, step by step. Times are nanoseconds of {@link Clock#now}.
  */
 public final class Machine {
   public static final long NEVER = Long.MAX_VALUE;
@@ -41,8 +41,8 @@ public final class Machine {
   /** A request to send. A hedged one goes to further nodes if the first does not answer soon. */
   public record Heartbeat(long ticket, long timeoutMs, boolean hedged, Map<String, Object> body) {}
 
-  private record Ticket(
-      long number, long sentAt, long waitMs, long news, boolean states, boolean leaves) {}
+  private record Ticket(long number, long sentAt, long jumps, long waitMs, long news,
+      boolean states, boolean leaves) {}
 
   private enum Phase { JOINING, JOINED, LOSING, LEAVING }
 
@@ -58,6 +58,7 @@ public final class Machine {
   /** The revisions of the newest assignment received, and of the newest one carried out. */
   private long seen, applied;
   private long deadline = NEVER;
+  private long jumps;
   private long intervalMs = 1_000, leaseMs, rejoinAfterMs;
   private Ticket inFlight;
   private long lastTicket, due, failures, failedPolls;
@@ -96,6 +97,31 @@ public final class Machine {
     return holdings.givenUp.size();
   }
 
+  /**
+   * The sum of the wall clock's jumps that is accounted for. The time of an effect plus this sum is
+   * a time of the lease clock.
+   */
+  public long jumps() {
+    return jumps;
+  }
+
+  /**
+   * Counts the wall clock's new forward jumps against the lease, and renews it at once. The effects
+   * must be carried out first, because their times go with the former sum.
+   */
+  public void noteJumps(long total, long now) {
+    long jump = total - jumps;
+    if (jump <= 0) {
+      return;
+    }
+    jumps = total;
+    holdings.moveCapsEarlier(jump);
+    if (deadline != NEVER) {
+      deadline -= jump;
+      reportNews(now);
+    }
+  }
+
   public List<Effect> takeEffects() {
     List<Effect> taken = List.copyOf(effects);
     effects.clear();
@@ -129,7 +155,7 @@ public final class Machine {
     long waitMs = max(0, longPollMs() - random(longPollMs() / 10 + 1));
     boolean states = epoch > 0 && canState;
     boolean leaves = states && phase == Phase.LEAVING && worksUntil != NEVER;
-    inFlight = new Ticket(++lastTicket, now, waitMs, news, states, leaves);
+    inFlight = new Ticket(++lastTicket, now, jumps, waitMs, news, states, leaves);
     long timeout =
         min(config.timeoutMs, leaseMs > 0 ? max(leaseMs / TIMEOUT_FRACTION, 100) : NEVER);
     boolean atRisk = deadline != NEVER && (failures > 0 || leaseLeftMs(now) < leaseMs / 2);
@@ -182,8 +208,8 @@ public final class Machine {
   }
 
   private void accepted(Ticket t, Json r, long now) {
-    // The lease counts from the time at which the heartbeat was sent.
-    long renewed = t.sentAt + r.number("lease_ms") * MS;
+    // The lease counts from the time at which the heartbeat was sent, and so do jumps.
+    long renewed = t.sentAt - (jumps - t.jumps) + r.number("lease_ms") * MS;
     long revision = r.number("assignment_revision");
     boolean isNewer = revision > seen;
     if (now >= renewed || (isNewer && !r.has("assignment"))) {

@@ -47,7 +47,7 @@ public final class Threads {
     return pool;
   }
 
-  /** Waits despite interruptions, and leaves them set. False if the lease clock reaches the end. */
+  /** Waits despite interruptions, and leaves them set. False if the clock reaches the end. */
   public static boolean await(CountDownLatch latch, long end) {
     boolean isInterrupted = false;
     try {
