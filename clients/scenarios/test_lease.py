@@ -2,11 +2,14 @@
 
 import re
 import signal
+import struct
 from collections.abc import Callable
+
+import pytest
 
 from cluster import Server
 from ingress import Ingress
-from libraries import for_soak
+from libraries import WORKERS, for_soak, run
 from processes import Process
 from testkit import wait_until
 
@@ -57,6 +60,53 @@ def test_a_sleep_across_a_freeze_returns_false(server, worker, name):
     assert int(process.wait_for("start", len(starts) + 1)[-1][1]) > int(old[1])
     assert process.events("use").count(old) == used
     wait_until(lambda: "lost" in process.log)
+
+
+@pytest.fixture(scope="session")
+def wall_clock_library(tmp_path_factory):
+    library = tmp_path_factory.mktemp("clock") / "wall_clock.so"
+    run("cc", "-shared", "-fPIC", "-o", library, WORKERS / "wall_clock.c")
+    return library
+
+
+def test_only_a_jump_of_the_wall_clock_beyond_the_lease_restarts_a_handler(
+    server, worker, library, name, wall_clock_library, tmp_path
+):
+    def shift_to(seconds):
+        with shift.open("r+b") as file:
+            file.write(struct.pack("q", seconds))
+
+    if library == "go":
+        pytest.skip("Go reads its clocks without the C library, so its own tests cover this")
+    server.declare(name, 1)
+    # The lease outlasts the test.
+    server.set_session(name, 300_000)
+    shift = tmp_path / "shift"
+    shift.write_bytes(struct.pack("q", 0))
+    with Ingress(server.address) as ingress:
+        settings = {"LD_PRELOAD": wall_clock_library, "WALL_CLOCK_SHIFT": shift}
+        process = worker("monthly", BATON_SERVERS=ingress.url, **settings)
+        process.wait_for("start")
+
+        shift_to(-3_600)
+        seen = len(ingress.heartbeats)
+        wait_until(lambda: [h for h in ingress.heartbeats[seen + 1 :] if h.get("wait_ms")])
+
+        # A heartbeat that does not wait replaces the long poll.
+        seen = len(ingress.heartbeats)
+        shift_to(-3_595)
+        wait_until(lambda: [h for h in ingress.heartbeats[seen:] if not h.get("wait_ms")])
+        assert len(process.events("start")) == 1 and not process.events("end")
+
+        # The wall clock is still behind its start. The handler sleeps, and checks nothing.
+        ingress.status = 502
+        shift_to(-3_000)
+        process.wait_for("end")
+        ingress.status = None
+        process.wait_for("start", 2)
+        seen = ingress.accepted
+        wait_until(lambda: ingress.accepted > seen)
+        assert process.working() and len(process.events("start")) == 2
 
 
 def test_a_health_probe_sees_whether_the_worker_is_connected(server, worker, name):
