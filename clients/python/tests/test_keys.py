@@ -101,18 +101,20 @@ def test_each_key_has_its_name_and_offset_beside_a_topic(keys, join):
     keys.add(names)
     with join(keys=True, topic="tenants") as member:
         wait_until(lambda: len(member.guards) == len(names) + 6)
-        assert member.guard_of("tenants", 2).key is None and member.guard("tenants:2") is None
+        by_key = {guard.key: guard for guard in member.guards}
+        assert by_key[None].topic == "tenants" and not member.owns("tenants:2")
+        assert all(map(member.owns, names))
 
         async def store_and_read():
-            guards = [member.guard(name) for name in names]
+            guards = [by_key[name] for name in names]
             await asyncio.gather(*(g.commit_async(n) for n, g in enumerate(guards)))
             return await asyncio.gather(*(g.committed_async() for g in guards))
 
         assert asyncio.run(store_and_read()) == list(range(len(names)))
-        assert [member.guard(name).committed() for name in NAMES] == list(range(len(NAMES)))
+        assert [by_key[name].committed() for name in NAMES] == list(range(len(NAMES)))
 
 
-def test_a_removed_key_has_no_guard_while_its_handler_finishes(join):
+def test_a_removed_key_is_not_owned_while_its_handler_finishes(join):
     started, release, offsets = threading.Event(), threading.Event(), []
 
     def work(tenant):
@@ -125,9 +127,10 @@ def test_a_removed_key_has_no_guard_while_its_handler_finishes(join):
     with join(work) as member:
         member.add_keys("acme")
         assert started.wait(60)
-        guard = member.guard("acme")
+        (guard,) = member.guards
+        assert member.owns("acme") is True
         asyncio.run(member.remove_keys_async("acme"))
-        wait_until(lambda: member.guard("acme") is None)
+        wait_until(lambda: member.owns("acme") is False)
         assert guard.check() == guard.token
         release.set()
     assert offsets == [7]

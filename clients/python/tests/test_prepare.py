@@ -31,13 +31,14 @@ def where(server: Server, request: pytest.FixtureRequest) -> dict[str, Any]:
     return {"group": group, "topic": "tenants", "servers": server.address}
 
 
-def test_a_request_finds_no_guard_before_the_state_is_loaded(where: dict[str, Any]) -> None:
+def test_a_key_is_not_owned_before_the_state_is_loaded(where: dict[str, Any]) -> None:
     loaded = threading.Event()
-    with baton.Member(idle, prepare=lambda _: loaded.wait(), **where) as member:
-        wait_until(lambda: len(member.guards) == 6)
-        assert member.guard_of("tenants", 0) is None
+    with baton.Member(idle, prepare=lambda _: loaded.wait(), keys=True, **where) as member:
+        member.add_keys("acme")
+        wait_until(lambda: len(member.guards) == 7)
+        assert not member.owns("acme")
         loaded.set()
-        wait_until(lambda: member.guard_of("tenants", 0))
+        wait_until(lambda: member.owns("acme"))
 
 
 def test_a_state_is_used_once_and_its_upcoming_ends_with_the_call(

@@ -58,7 +58,7 @@ def test_state_is_replaced_until_the_release_drops_it(where: dict[str, Any]) -> 
             member.remove_keys("acme")
             wait_until(lambda: second() is None)
             request.guard.publish("late")
-            assert (served(member), member.guard("acme"), member.guards) == (None, None, [])
+            assert (served(member), member.owns("acme"), member.guards) == (None, False, [])
             assert request.guard.active
             request.guard.commit(7)
         wait_until(lambda: not request.guard.active)

@@ -240,19 +240,18 @@ class Member:
         guards = self._keeper.guards.copy().values()
         return [guard for guard in guards if guard.active and not guard._is_releasing]
 
-    def guard(self, key: str) -> Guard | None:
-        """The key's guard, if this process owns the key now and has not been asked to release it.
+    def owns(self, key: str) -> bool:
+        """Whether this process owns the key now and has not been asked to release it.
 
-        A release does not wait for the caller. To handle a request, use `serve`.
+        The answer can change at any time. To handle a request, use `serve`.
 
-        Any thread may call it. The key's handler may not have started yet. With `prepare`, the
-        result is None until the handler has received its state.
+        Any thread may call it. The key's handler may not have started yet. With `prepare`, it is
+        False until the handler has received its state.
         """
-        return self._if_ready(self._keeper.guards_by_key.get(key))
-
-    def guard_of(self, topic: str, partition: int) -> Guard | None:
-        """`guard` for a partition of a topic. A release waits only for callers of `serve_of`."""
-        return self._if_ready(self._keeper.guards.get((topic, partition)))
+        guard = self._keeper.guards_by_key.get(key)
+        if guard is None or not guard.active or guard._is_releasing:
+            return False
+        return guard._is_loaded or self._supervisor.preparer is None
 
     def add_keys(
         self, names: str | Iterable[str], weight: int | None = None, *, restore: bool = True
@@ -356,11 +355,6 @@ class Member:
         timeout = self._shutdown_timeout if timeout is None else timeout
         self._keeper.leave(timeout, self._finish_timeout)
         return timeout
-
-    def _if_ready(self, guard: Guard | None) -> Guard | None:
-        if guard is None or not guard.active or guard._is_releasing:
-            return None
-        return guard if guard._is_loaded or self._supervisor.preparer is None else None
 
     def _is_in_handler(self) -> bool:
         work = _calls.current.get()
