@@ -146,7 +146,7 @@ export class Member<State = void> {
    * `Guard.publish`, and no release has begun. Respond with status 421 in that case.
    */
   serve<Published, Result>(key: string, request: Request<Published, Result>): Promise<Result> {
-    return admit(this.guard(key), key, request);
+    return admit(this.#guardOfKey(key), key, request);
   }
 
   /** Like `serve`, for a partition of a topic. */
@@ -155,7 +155,7 @@ export class Member<State = void> {
     partition: number,
     request: Request<Published, Result>,
   ): Promise<Result> {
-    return admit(this.guardOf(topic, partition), `${topic}:${partition}`, request);
+    return admit(this.#handlers.guard({ topic, partition }), `${topic}:${partition}`, request);
   }
 
   /**
@@ -167,17 +167,12 @@ export class Member<State = void> {
   }
 
   /**
-   * The guard of a key, if this process owns the key now and has not been asked to release it. With
-   * `prepare`, only once the handler has its state. A release does not wait for the caller. To
-   * handle a request, use `serve`.
+   * Whether this process owns the key now and has not been asked to release it. With `prepare`, only
+   * once the handler has its state. The answer can change at any time. To handle a request, use
+   * `serve`.
    */
-  guard(key: string): Guard | undefined {
-    return typeof key === 'string' ? this.#handlers.guard(key) : undefined;
-  }
-
-  /** Like `guard`, for a partition of a topic. A release waits only for callers of `serveOf`. */
-  guardOf(topic: string, partition: number): Guard | undefined {
-    return this.#handlers.guard({ topic, partition });
+  owns(key: string): boolean {
+    return this.#guardOfKey(key) !== undefined;
   }
 
   /** Like `Keys.add`, for the member's group. */
@@ -244,6 +239,10 @@ export class Member<State = void> {
   /** The number of partitions that a topic has in Baton. @internal */
   async partitionsOf(topic: string): Promise<number> {
     return Number((await this.#ask({ kind: 'topic', topic }, 5_000))['partitions']);
+  }
+
+  #guardOfKey(key: string): Guard | undefined {
+    return typeof key === 'string' ? this.#handlers.guard(key) : undefined;
   }
 
   async #leave(timeout: number): Promise<boolean> {

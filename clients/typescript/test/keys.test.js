@@ -74,11 +74,12 @@ test('a member works on keys beside a topic, each with its offset', options, asy
   await m.addKeys(names);
   await until(() => m.guards.length === names.length + 6);
   assert.equal(m.guards.filter((guard) => guard.key === undefined).length, 6);
-  const guards = names.map((name) => m.guard(name));
+  const guards = names.map((name) => m.guards.find(({ key }) => key === name));
+  assert.ok(names.every((name) => m.owns(name)));
   await Promise.all(guards.map((guard, i) => guard.commit(i)));
   for (const [i, guard] of guards.entries()) assert.equal(await guard.committed(), i);
   assert.deepEqual(await Promise.all(guards.map((guard) => guard.committed())), [...names.keys()]);
-  assert.equal(m.guard('tenants:2'), undefined);
+  assert.equal(m.owns('tenants:2'), false);
 });
 
 test('a name inherits nothing from the former name of its number', options, async (t) => {
@@ -91,7 +92,7 @@ test('a name inherits nothing from the former name of its number', options, asyn
   await old.commit(7);
   await m.removeKeys('old');
   await until(async () => !(await server.call('GET', '/v1/groups/reuse')).keys);
-  assert.equal(m.guard('old'), undefined);
+  assert.equal(m.owns('old'), false);
   await assert.rejects(old.commit(8), Lost);
   await m.addKeys('new');
   const next = await until(() => started[1]);
@@ -103,14 +104,15 @@ test('a name inherits nothing from the former name of its number', options, asyn
   assert.deepEqual([logger.count(/: old: released/), logger.count(/@keys/)], [1, 0]);
 });
 
-test('a key that has to be given back has no guard, but stays valid', options, async (t) => {
+test('a key that has to be given back is not owned, but stays valid', options, async (t) => {
   const done = new AbortController();
   const m = member(t, 'slow', {}, () => sleep(Infinity, done.signal));
   await m.addKeys('acme');
-  const guard = await until(() => m.guard('acme'));
+  await until(() => m.owns('acme'));
+  const [guard] = m.guards;
   await m.removeKeys('acme');
   await until(() => guard.signal.aborted);
-  assert.deepEqual([m.guard('acme'), guard.check()], [undefined, guard.token]);
+  assert.deepEqual([m.owns('acme'), guard.check()], [false, guard.token]);
   done.abort();
 });
 
@@ -192,13 +194,13 @@ test('published state is replaced until a release begins', options, async (t) =>
   const m = member(t, 'published', {}, (guard) => guard.publish('first'));
   const served = (key = 'acme') => m.serve(key, (state) => state);
   await m.addKeys('acme');
-  await until(() => m.guard('acme'));
+  await until(() => m.owns('acme'));
   await assert.rejects(served('unknown'), NotOwner);
   const { signal } = await m.serve('acme', async (state, guard) => {
     guard.publish('second');
     assert.deepEqual([state, await served()], ['first', 'second']);
     await m.removeKeys('acme');
-    await until(() => !m.guard('acme'));
+    await until(() => !m.owns('acme'));
     guard.publish('late');
     await assert.rejects(served(), NotOwner);
     await guard.commit(7);
