@@ -123,18 +123,11 @@ func (m *Member) Ready() bool {
 	return m.Connected() && (!m.lease.readiness.isInDoubt(clock.Now()) || len(m.Guards()) > 0)
 }
 
-// Guard returns the guard of a key, or nil unless this process owns the key and its release has not
-// begun. For a [Warm] member it is also nil until the handler has its state.
+// Owns reports whether this process owns the key and its release has not begun. For a [Warm] member
+// it is false until the handler has its state.
 //
-// A release does not wait for callers of Guard, so the next owner can start while they still run.
-// Use [Serve] for requests.
-func (m *Member) Guard(key string) *Guard { return m.guard(hook.Place{Key: key}) }
-
-// GuardOf is like [Member.Guard], for a partition of a topic. A release does not wait for its
-// callers: use [ServeOf] for requests.
-func (m *Member) GuardOf(topic string, partition int) *Guard {
-	return m.guard(hook.Place{Topic: topic, Partition: partition})
-}
+// The answer can change at any time. Use [Serve] for requests.
+func (m *Member) Owns(key string) bool { return m.guard(hook.Place{Key: key}) != nil }
 
 func (m *Member) guard(id hook.Place) *Guard {
 	if w, ok := m.ready.Load(id); ok && w.(*work).isReady() {

@@ -190,7 +190,11 @@ func commitsAtRevocationReachTheNextOwner(t *testing.T, c Connection) {
 		t.Error(err, first.Connected())
 	}
 	eventually(t, "all have moved", func() bool { return inherited.Load() == 200 })
-	if _, err := old.Check(); !errors.Is(err, ErrLost) || second.Guard(old.Key()).Token() <= old.Token() {
+	if first.Owns(old.Key()) || !second.Owns(old.Key()) {
+		t.Error("the key has not moved")
+	}
+	isNewer := func(g *Guard) bool { return g.Key() == old.Key() && g.Token() > old.Token() }
+	if _, err := old.Check(); !errors.Is(err, ErrLost) || !slices.ContainsFunc(second.Guards(), isNewer) {
 		t.Error(err)
 	}
 }
@@ -334,7 +338,7 @@ func blockedLogStopsNothing(t *testing.T, c Connection) {
 	defer close(writer)
 	o.Logger = slog.New(slog.NewTextHandler(writer, nil))
 	member, leave := join(t, o, idle)
-	eventually(t, "a grant", func() bool { return member.Guard("acme") != nil })
+	eventually(t, "a grant", func() bool { return member.Owns("acme") })
 	if err := leave(); err != nil {
 		t.Error(err)
 	}

@@ -88,7 +88,7 @@ func noRequestRunsOnceTheHandlerMustStop(t *testing.T, c Connection) {
 	for _, key := range keys {
 		request := func(g *Guard, _ any) error {
 			admitted.Add(1)
-			for member.Guard(key) != nil {
+			for member.Owns(key) {
 				time.Sleep(time.Millisecond)
 			}
 			if err := g.Commit(g.Context(), 1); err != nil || !g.Active() {
