@@ -109,32 +109,24 @@ public final class Member implements AutoCloseable {
    */
   public <S> AdmittedRequest<S> serve(String key, Class<S> type) {
     Objects.requireNonNull(type);
-    return new AdmittedRequest<>(guard(key).orElseThrow(NotOwnerException::new), type);
+    return new AdmittedRequest<>(guardOf(key).orElseThrow(NotOwnerException::new), type);
   }
 
   /** Like {@link #serve(String, Class)}, for a partition of a topic. */
   public <S> AdmittedRequest<S> serve(String topic, int partition, Class<S> type) {
     Objects.requireNonNull(type);
-    return new AdmittedRequest<>(guard(topic, partition).orElseThrow(NotOwnerException::new), type);
+    Optional<Guard> guard = guardOf(new Partition(topic, partition));
+    return new AdmittedRequest<>(guard.orElseThrow(NotOwnerException::new), type);
   }
 
   /**
-   * Returns the guard of a key, if this process owns it and its release has not begun. A {@link
-   * WarmHandler} must also have its state.
+   * Returns whether this process owns the key and its release has not begun. A {@link WarmHandler}
+   * must also have its state.
    *
-   * <p>A release does not wait for callers of this method, so the next owner can start while they
-   * still run. Use {@link #serve(String, Class)} for requests.
+   * <p>The answer can change at any time. Use {@link #serve(String, Class)} for requests.
    */
-  public Optional<Guard> guard(String key) {
-    return guardOf(key);
-  }
-
-  /**
-   * Like {@link #guard(String)}, for a partition of a topic. A release does not wait for its
-   * callers: use {@link #serve(String, int, Class)} for requests.
-   */
-  public Optional<Guard> guard(String topic, int partition) {
-    return guardOf(new Partition(topic, partition));
+  public boolean owns(String key) {
+    return guardOf(key).isPresent();
   }
 
   private Optional<Guard> guardOf(Object id) {
