@@ -25,6 +25,8 @@ def test_keys_offsets_singletons_and_routes(
         "empty 0",
         "added 40",
         "reweighted 1",
+        "owns true false",
+        "owns true false",
         "offsets 160",
         "removed 39",
         "forced 2",

@@ -228,7 +228,7 @@ async function probe(handler) {
     const before = connected;
     connected = member.connected;
     if (connected !== before) print('connected', connected);
-    if (member.guardOf(env.TOPIC, partitionOf('acme', 1))) print('owns', 0);
+    if (member.guards.some((guard) => guard.partition === partitionOf('acme', 1))) print('owns', 0);
   } while (await sleep(POLL_MS, stop.signal));
   await member.ended;
 }

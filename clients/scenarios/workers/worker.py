@@ -367,8 +367,8 @@ def probe(member):
         if (connected := member.connected) != last:
             say("connected", str(connected).lower())
             last = connected
-        if guard := member.guard_of(os.environ["TOPIC"], baton.partition_of("acme", 1)):
-            say("owns", guard.partition)
+        if any(guard.partition == baton.partition_of("acme", 1) for guard in member.guards):
+            say("owns", 0)
         yield
 
 

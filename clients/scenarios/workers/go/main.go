@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"syscall"
@@ -292,7 +293,8 @@ func run(ctx context.Context, name string) error {
 	}
 	if name == "probe" {
 		go func() {
-			waitWhile(func() bool { return member.GuardOf(os.Getenv("TOPIC"), baton.Murmur2.Partition("acme", 1)) == nil })
+			hasKey := func(g *baton.Guard) bool { return g.Partition() == baton.Murmur2.Partition("acme", 1) }
+			waitWhile(func() bool { return !slices.ContainsFunc(member.Guards(), hasKey) })
 			fmt.Println("owns", 0)
 		}()
 		go func() {

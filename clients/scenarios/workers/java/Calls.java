@@ -43,7 +43,7 @@ public final class Calls {
     var ofTopic = options(GROUP + "-topic").setTopics(GROUP).setAddress("here:1").build();
     try (Member member = Member.start(ofTopic, guard -> guard.sleep(DAY));
         Router router = Router.newBuilder(GROUP + "-topic").setTopic(GROUP, Hash.MURMUR2).build()) {
-      show("routed", () -> router.address("any") + " " + member.guard("any").isPresent());
+      show("routed", () -> router.address("any") + " " + member.owns("any"));
     }
   }
 
@@ -62,7 +62,10 @@ public final class Calls {
       }
     });
     committed.await();
+    String key = member.guards().get(0).key();
+    boolean wasOwned = member.owns(key);
     member.close();
+    Worker.print("owns", wasOwned + " " + member.owns(key));
   }
 
   private static MemberOptions.Builder options(String group) {

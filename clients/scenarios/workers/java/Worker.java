@@ -257,8 +257,10 @@ public final class Worker {
         print("connected", connected);
       }
       last = connected;
-      member.guard(System.getenv("TOPIC"), Hash.MURMUR2.partition("acme", 1))
-          .ifPresent(guard -> print("owns", guard.partition()));
+      int partition = Hash.MURMUR2.partition("acme", 1);
+      if (member.guards().stream().anyMatch(guard -> guard.partition() == partition)) {
+        print("owns", partition);
+      }
     }
   }
 
