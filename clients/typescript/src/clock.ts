@@ -1,7 +1,8 @@
 // The clock of timers, and the lease clock.
 //
-// `now` counts the time during which the machine is suspended. It misses the pause of a checkpointed
-// container, which shows only as a jump of the wall clock. So `leaseNow` adds the forward jumps.
+// `now` counts the time during which the machine is suspended. It misses the pause of a
+// checkpointed container, which shows only as a jump of the wall clock. So `leaseNow` adds the
+// forward jumps.
 //
 // On macOS and Windows `hrtime` counts a suspension. On Linux only `/proc/uptime` does, but
 // sandboxes hide, freeze or fake that file. So the clock is `hrtime` plus the largest lead that the

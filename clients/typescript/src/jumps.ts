@@ -5,8 +5,8 @@ const JUMP_MIN = 50;
 /** A measurement of the lead that takes longer was interrupted. */
 const MEASUREMENT_MAX = 10;
 /**
- * The lead after the last jump is FORWARD - BACKWARD. Each jump adds to only one of them, so threads
- * need no lock: if two of them race, the next call corrects the lead.
+ * The lead after the last jump is FORWARD - BACKWARD. Each jump adds to only one of them, so
+ * threads need no lock: if two of them race, the next call corrects the lead.
  */
 const [FORWARD, BACKWARD] = [0, 1];
 
@@ -21,7 +21,7 @@ export class Jumps {
     this.memory[BACKWARD] = BigInt(-this.#measureLead());
   }
 
-  /** Includes every jump before this call, and never decreases. `time` is a reading of the clock. */
+  /** Includes every jump before this call, and never decreases. `time` is the clock's reading. */
   total(time = this.clock()): number {
     for (; ; time = this.clock()) {
       const forward = Atomics.load(this.memory, FORWARD);

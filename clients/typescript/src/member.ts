@@ -167,9 +167,9 @@ export class Member<State = void> {
   }
 
   /**
-   * Whether this process owns the key now and has not been asked to release it. With `prepare`, only
-   * once the handler has its state. The answer can change at any time. To handle a request, use
-   * `serve`.
+   * Whether this process owns the key now and has not been asked to release it. With `prepare`,
+   * only once the handler has its state. The answer can change at any time. To handle a request,
+   * use `serve`.
    */
   owns(key: string): boolean {
     return this.#guardOfKey(key) !== undefined;

@@ -1,7 +1,7 @@
 // When a client may choose a cluster, given what its addresses have answered (safety.md 38).
 //
-// At least half of the addresses must name one cluster, and none another. The verdicts are pinned in
-// `clients/vectors/cluster-choice.jsonl`.
+// At least half of the addresses must name one cluster, and none another. The verdicts are pinned
+// in `clients/vectors/cluster-choice.jsonl`.
 
 /** How long pending addresses get to dissent, or to complete the message of a refusal. */
 const GRACE_MS = 500;
