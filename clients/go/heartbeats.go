@@ -35,7 +35,6 @@ func (l *lease) memberPath() string {
 // send leaves a long poll that this heartbeat replaces open until the server ends it: a closed
 // connection looks like a crash.
 func (l *lease) send(h *machine.Heartbeat) {
-	l.client.RecheckCluster(l.ctx)
 	l.heartbeats.awaited = h.Ticket
 	wait := time.Duration(h.Body.WaitMs) * time.Millisecond
 	l.due.CompareAndSwap(int64(machine.Never), int64(clock.Now()+wait+lateAfter))
@@ -89,6 +88,7 @@ func (l *lease) receive(ticket int, joins bool, r *machine.Response, f *transpor
 	default:
 		l.logFailure(f)
 	}
+	l.noteJumps()
 	l.machine.HandleOutcome(ticket, outcome, clock.Now())
 	if f != nil && joins {
 		l.followMajority()
@@ -115,7 +115,7 @@ func (l *lease) followMajority() {
 func (l *lease) stopIfReplaced() {
 	if l.client.IsReplaced() {
 		l.log.write(slog.LevelError, "the cluster has been replaced, so this member drops its lease")
-		l.client.StayUntil(l.Deadline())
+		l.client.StayUntil(l.heldUntil)
 		l.machine.Expire(clock.Now())
 	} else if l.client.SuspectsReplacement() {
 		l.machine.HurryRetry(clock.Now())
@@ -161,6 +161,9 @@ func (l *lease) logSuccess(r *machine.Response) {
 }
 
 func (l *lease) leave(ctx context.Context) {
+	if l.client.NeedsSurvey() {
+		return // No join was sent.
+	}
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
 	f := l.sendLeave(ctx, l.machine.Seen())

@@ -32,7 +32,6 @@ final class Heartbeats {
 
   /** A long poll that this one replaces stays open: a closed connection looks like a crash. */
   void send(Machine.Heartbeat h) {
-    lease.client.recheckCluster(lease.io);
     awaited = h.ticket();
     boolean joins = lease.machine.epoch() == 0;
     if (!joins) {
@@ -56,6 +55,9 @@ final class Heartbeats {
   }
 
   void leave(long limit) {
+    if (lease.client.needsSurvey()) {
+      return; // No join was sent.
+    }
     long end = Math.min(limit, Clock.after(LEAVE_TIMEOUT));
     Machine machine = lease.machine;
     try {
@@ -112,6 +114,7 @@ final class Heartbeats {
     // Another node may accept the token before the lease expires.
     boolean isRefused = failure != null && (joins || !failure.is("UNAUTHENTICATED"));
     Json problem = isRefused ? failure.problem() : null;
+    lease.noteJumps();
     lease.machine.handleOutcome(ticket, response, problem, Clock.now());
     if (failure != null && joins) {
       followMajority();
@@ -138,7 +141,7 @@ final class Heartbeats {
   private void stopIfReplaced() {
     if (lease.client.replacement().isConfirmed()) {
       lease.log.write(Level.ERROR, "the cluster has been replaced, so this member drops its lease");
-      staysUntil = lease.deadline();
+      staysUntil = lease.heldUntil;
       lease.machine.expire(Clock.now());
     } else if (lease.client.replacement().isSuspected()) {
       lease.machine.hurryRetry(Clock.now());
