@@ -81,6 +81,8 @@ pub(crate) struct MemberDriver {
     pub progress_timeout: Option<Duration>,
     /// The value of [`clock::jumps`] that the state machine has counted.
     pub counted_jumps: Nanos,
+    /// Its value when the last heartbeat was sent.
+    pub jumps_at_heartbeat: Nanos,
     pub pace: Pace,
     pub reporter: Reporter,
     pub stalls: stalls::StallReporter,
@@ -181,6 +183,7 @@ impl MemberDriver {
                 self.reporter.add_to(&mut heartbeat.body, &self.context.table, clock::now());
                 self.stalls.add_to(&mut heartbeat.body, &self.machine, &self.context.table);
                 let ticket = heartbeat.ticket;
+                self.jumps_at_heartbeat = self.counted_jumps;
                 let sent = Box::pin(send(self.context.clone(), heartbeat));
                 replaced = in_flight.replace((ticket, sent)).or(replaced);
             }
@@ -242,10 +245,14 @@ impl MemberDriver {
             }
             _ => KeyNames::default(),
         };
-        let (seen, joins) = (self.machine.seen(), self.machine.deadline().is_none());
+        let (seen, deadline) = (self.machine.seen(), self.machine.deadline());
         self.machine.handle_response(ticket, outcome, clock::now());
-        if joins && self.machine.deadline().is_none() {
-            follow_majority(&self.context, &mut self.machine);
+        match self.machine.deadline() {
+            None if deadline.is_none() => follow_majority(&self.context, &mut self.machine),
+            Some(new) if Some(new) != deadline => {
+                self.context.table.note_renewal(self.jumps_at_heartbeat);
+            }
+            _ => {}
         }
         stop_if_replaced(&self.context, &mut self.machine);
         if self.machine.seen() != seen {

@@ -138,6 +138,8 @@ struct Lease {
     /// As with the caps, it is compared with the clock plus the wall clock's jumps. A jump thus
     /// counts even before the driver has noticed it.
     deadline: AtomicU64,
+    /// The wall clock's jumps before the last accepted heartbeat was sent.
+    jumps_at_renewal: AtomicU64,
     /// Whether the deadline ends the use; see `Config::self_fencing`.
     fences: bool,
     /// A cell has lapsed since the driver last looked.
@@ -162,6 +164,7 @@ impl Lease {
             group: group.into(),
             process: std::process::id(),
             deadline: AtomicU64::new(0),
+            jumps_at_renewal: AtomicU64::new(0),
             fences,
             has_lapsed: AtomicBool::new(false),
             metering: Metering::default(),
@@ -366,6 +369,12 @@ impl Guard {
     pub fn deadline(&self) -> Nanos {
         let deadline = self.lease.deadline.load(SeqCst).min(self.cell.cap.load(SeqCst));
         deadline.saturating_sub(clock::jumps())
+    }
+    /// The deadline without the wall clock's later jumps. If they were mere steps, the cluster keeps
+    /// the partition for this member until then.
+    pub(crate) fn granted_until(&self) -> Nanos {
+        let deadline = self.lease.deadline.load(SeqCst).min(self.cell.cap.load(SeqCst));
+        deadline.saturating_sub(self.lease.jumps_at_renewal.load(SeqCst))
     }
     /// An offset to commit under this grant's fencing token.
     pub fn offset(&self, offset: i64) -> Offset {

@@ -88,9 +88,9 @@ pub(crate) fn follow_majority(context: &MemberContext, machine: &mut MemberState
 /// A new cluster does not know this lease, and grants the partitions to others.
 pub(crate) fn stop_if_replaced(context: &MemberContext, machine: &mut MemberStateMachine) {
     match (machine.deadline(), context.http.replacement()) {
-        (Some(deadline), Some(Replacement::Confirmed)) => {
+        (Some(_), Some(Replacement::Confirmed)) => {
             context.notice("the cluster has been replaced, so this member ends its lease".into());
-            context.http.stay_until(deadline);
+            context.http.stay_until(context.table.granted_until());
             machine.lapse(clock::now());
         }
         (Some(_), Some(Replacement::Suspected)) => machine.hurry_retry(clock::now()),

@@ -286,7 +286,7 @@ impl Functions {
                         let mut until = clock::now() + LOST_LIMIT_MS * MS;
                         if running.guard.has_requests() {
                             // A request cannot be cancelled, and rejoining confirms the release.
-                            until = until.max(running.guard.deadline());
+                            until = until.max(running.guard.granted_until());
                             let text = format!(
                                 "{} is lost; waiting for its running requests",
                                 running.guard

@@ -24,6 +24,10 @@ impl MemberDriver {
 
     /// After a static leave the member keeps its place for one session.
     pub(super) async fn send_leave(&mut self, is_static: bool) -> Result<(), Error> {
+        // Without a cluster, the member has sent no join.
+        if self.context.http.addresses_to_survey().is_some() {
+            return Ok(());
+        }
         let m = &self.machine;
         let path = format!(
             "{}?incarnation={}&assignment_revision={}",

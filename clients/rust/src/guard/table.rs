@@ -87,6 +87,14 @@ impl Table {
     pub fn deadline(&self) -> Nanos {
         self.lease.deadline.load(SeqCst).saturating_sub(clock::jumps())
     }
+    /// As [`Guard::granted_until`], for the whole lease.
+    pub fn granted_until(&self) -> Nanos {
+        self.lease.deadline.load(SeqCst).saturating_sub(self.lease.jumps_at_renewal.load(SeqCst))
+    }
+    /// A heartbeat that was sent after so many jumps of the wall clock has renewed the lease.
+    pub fn note_renewal(&self, jumps: Nanos) {
+        self.lease.jumps_at_renewal.store(jumps, SeqCst);
+    }
     /// `deadline` includes the wall clock's jumps that the driver has counted.
     pub fn renew(&self, deadline: Nanos) {
         self.lease.deadline.store(deadline, SeqCst);

@@ -119,7 +119,7 @@ impl HttpClient {
     }
 
     /// None if the client needs no survey. Otherwise also whether one answer is enough.
-    pub(super) fn addresses_to_survey(&self) -> Option<(Vec<Address>, bool)> {
+    pub(crate) fn addresses_to_survey(&self) -> Option<(Vec<Address>, bool)> {
         let identity = self.identity();
         identity.needs_survey.then(|| (identity.given.clone(), identity.trusts_one))
     }

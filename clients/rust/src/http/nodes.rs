@@ -247,12 +247,16 @@ impl HttpClient {
             }
             reply.is_none() || selector.refusals >= REFUSALS_MAX
         };
-        // Behind a balancer a connection stays at one node. A new one may reach another.
         if is_stuck {
-            self.idle().remove(address);
-            self.resolver.rotate(&address.host);
+            self.forget_connections(address);
             self.selector().refusals = 0;
         }
+    }
+
+    /// Behind a balancer a connection stays at one node. A new one may reach another.
+    pub(super) fn forget_connections(&self, address: &Address) {
+        self.idle().remove(address);
+        self.resolver.rotate(&address.host);
     }
 
     /// Whether requests can go to the hint: a node responds there, and it is of the same cluster.

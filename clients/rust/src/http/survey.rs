@@ -97,7 +97,7 @@ impl Survey {
                 let reason = reason.strip_prefix(&format!("{host}: ")).unwrap_or(&reason);
                 format!("{host} does not respond ({reason})")
             }
-            Answer::Pending => format!("{host} has not responded yet"),
+            Answer::Pending => format!("{host} does not respond (timed out)"),
         };
         let answers: Vec<String> = self.answers.iter().map(describe).collect();
         let needed = if self.trusts_one { "One" } else { "At least half" };
@@ -155,7 +155,10 @@ impl HttpClient {
         Box::pin(self.ask_all(&mut survey, limit)).await;
         match survey.verdict() {
             Verdict::Choose(cluster) | Verdict::Grace(cluster) => self.end_survey(Some(cluster)),
-            Verdict::Ask | Verdict::Refuse => return Err(survey),
+            Verdict::Ask | Verdict::Refuse => {
+                addresses.iter().for_each(|address| self.forget_connections(address));
+                return Err(survey);
+            }
         }
         Ok(())
     }
