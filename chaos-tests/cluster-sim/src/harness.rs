@@ -329,9 +329,10 @@ impl Cluster {
         let members = self.members();
         members.range(id + 1..).chain(members.range(..id)).copied().collect()
     }
-    /// The addresses that a new client is given. A sick node comes first.
+    /// The addresses that a new client is given: those of the current nodes, because half of them
+    /// must respond. A sick node comes first.
     pub fn client_addresses(&self) -> Vec<String> {
-        let mut addresses: Vec<String> = self.plan.founders().map(http).collect();
+        let mut addresses: Vec<String> = self.members().into_iter().map(http).collect();
         addresses.rotate_left(self.observed().sick_node.map_or(0, |(node, _)| node as usize - 1));
         addresses
     }

@@ -30,10 +30,11 @@ pub async fn change_keys(cluster: Arc<Cluster>) {
         // A name that returns at once usually still has its former owner.
         let name = NAMES[thread_rng().gen_range(0..NAMES.len())];
         let returns = thread_rng().gen_bool(0.7);
+        let admin = admin(&cluster);
         let result = as_admin(&cluster, async move {
-            let removed = admin().remove_keys(&group(g), [name]).await?.removed_count > 0;
+            let removed = admin.remove_keys(&group(g), [name]).await?.removed_count > 0;
             if returns {
-                admin().add_keys(&group(g), [name], None).await?;
+                admin.add_keys(&group(g), [name], None).await?;
             }
             Ok::<_, baton_client::Error>(removed && returns)
         });

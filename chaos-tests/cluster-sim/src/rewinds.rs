@@ -227,7 +227,7 @@ impl Rewind {
 
     async fn put(&self, path: &str, body: serde_json::Value) -> Result<(), String> {
         for _ in 0..20 {
-            if admin()
+            if admin(&self.0)
                 .put(path, &body)
                 .await
                 .is_ok_and(|(status, r)| status < 300 && r["done"] != false)

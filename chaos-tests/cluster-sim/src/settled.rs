@@ -60,8 +60,9 @@ pub async fn settle(cluster: &Arc<Cluster>, topics: &Topics) {
         if commits.lost(&prefix, &BTreeMap::new()).is_empty() {
             continue;
         }
+        let admin = admin(cluster);
         let found = as_admin(cluster, async move {
-            admin().get(&format!("/v1/groups/{}/offsets", group(g))).await
+            admin.get(&format!("/v1/groups/{}/offsets", group(g))).await
         })
         .await;
         let Some(Ok((200, body))) = found else {

@@ -51,9 +51,10 @@ pub async fn run(cluster: Arc<Cluster>) {
         "consumer.standby.replicas": 1,
         "consumer.takeover.timeout.ms": 250,
     });
+    let admin = admin(&cluster);
     let set_up = as_admin(&cluster, async move {
-        admin().patch(&format!("/v1/groups/{GROUP}/config"), &settings).await?;
-        admin().add_keys(GROUP, KEYS, None).await
+        admin.patch(&format!("/v1/groups/{GROUP}/config"), &settings).await?;
+        admin.add_keys(GROUP, KEYS, None).await
     });
     if !matches!(set_up.await, Some(Ok(_))) {
         return;

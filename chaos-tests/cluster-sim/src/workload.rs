@@ -1,7 +1,7 @@
 //! The workload: members, administrators and readers, and what the network does to their requests.
 
 use super::{
-    harness::{Cluster, NODES, http},
+    harness::{Cluster, http},
     members::{self, Process, State, group, topic},
     plan::Ms,
     runner::{as_admin, pause, running_members},
@@ -35,8 +35,9 @@ pub type Topics = Arc<Mutex<BTreeMap<TopicName, i32>>>;
 fn set_topic(topics: &Topics, name: &str, partitions: i32) {
     topics.lock().expect("no holder panics").insert(TopicName::from(name), partitions);
 }
-pub fn admin() -> Admin {
-    Admin::new(NODES.map(http)).expect("three addresses with ports")
+/// An administrative client for the cluster's current nodes.
+pub fn admin(cluster: &Cluster) -> Admin {
+    Admin::new(cluster.members().into_iter().map(http)).expect("addresses with ports")
 }
 /// An administrative client for one node.
 pub fn admin_of(node: u64) -> Admin {
@@ -74,8 +75,9 @@ pub async fn declare(
     g: u64,
     partitions: i32,
 ) -> Result<(), String> {
+    let admin = admin(cluster);
     let done =
-        as_admin(cluster, async move { admin().declare_topic(&topic(g), partitions).await }).await;
+        as_admin(cluster, async move { admin.declare_topic(&topic(g), partitions).await }).await;
     match done {
         Some(Ok(())) => {
             set_topic(topics, &topic(g), partitions);
@@ -96,8 +98,9 @@ pub async fn session(cluster: &Cluster, g: u64, ms: Ms) {
     if !cluster.plan.must_mask {
         body["consumer.heartbeat.interval.ms"] = json!(500);
     }
+    let admin = admin(cluster);
     let done = as_admin(cluster, async move {
-        admin().patch(&format!("/v1/groups/{}/config", group(g)), &body).await
+        admin.patch(&format!("/v1/groups/{}/config", group(g)), &body).await
     })
     .await;
     cluster.event(format!(
@@ -107,7 +110,8 @@ pub async fn session(cluster: &Cluster, g: u64, ms: Ms) {
     ));
 }
 pub async fn delete(cluster: &Cluster, path: String) -> Option<u16> {
-    as_admin(cluster, async move { admin().delete(&path).await })
+    let admin = admin(cluster);
+    as_admin(cluster, async move { admin.delete(&path).await })
         .await?
         .ok()
         .map(|(status, _)| status)
@@ -316,10 +320,11 @@ pub async fn reader(cluster: Arc<Cluster>) {
         };
         // In half of the cases one node without a retry at others.
         let node = thread_rng().gen_bool(0.5).then(|| cluster.random_node());
+        let admin = admin(&cluster);
         let response = as_admin(&cluster, async move {
             match node {
                 Some(n) => admin_of(n).get(&path).await,
-                None => admin().get(&path).await,
+                None => admin.get(&path).await,
             }
         });
         if let Some(Ok((200, _))) = response.await {

@@ -266,8 +266,9 @@ pub async fn delay_request_past_timeout(cluster: &Arc<Cluster>) -> bool {
 
 /// Creates the group that is to be deleted, and returns its shard.
 pub async fn make_group(cluster: &Arc<Cluster>) -> Option<u16> {
+    let admin = admin(cluster);
     let made = as_admin(cluster, async move {
-        admin().put(&format!("/v1/groups/{SHORT_LIVED}/offsets"), &to(5)).await
+        admin.put(&format!("/v1/groups/{SHORT_LIVED}/offsets"), &to(5)).await
     })
     .await;
     succeeded(made).then(|| shard_of(&GroupId::from(SHORT_LIVED), cluster.plan.shards))

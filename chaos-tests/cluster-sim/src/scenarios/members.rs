@@ -159,11 +159,12 @@ async fn ask(
     // A read of offsets rejects the parameter.
     let reads_offsets = method == "GET" && path.ends_with("/offsets");
     let path = if reads_offsets { path } else { sometimes_with_revision(cluster, path) };
+    let admin = admin(cluster);
     as_admin(cluster, async move {
         match (method, &body) {
-            ("PUT", Some(b)) => admin().put(&path, b).await,
-            ("POST", b) => admin().call("POST".parse().expect("a method"), &path, b.as_ref()).await,
-            _ => admin().get(&path).await,
+            ("PUT", Some(b)) => admin.put(&path, b).await,
+            ("POST", b) => admin.call("POST".parse().expect("a method"), &path, b.as_ref()).await,
+            _ => admin.get(&path).await,
         }
     })
     .await?

@@ -214,7 +214,7 @@ fn misplaced(cluster: &Cluster) -> Option<String> {
     })
 }
 
-/// One of the first nodes stays, because the clients know only their addresses.
+/// One of the first nodes stays, because running members know only their addresses.
 pub async fn shrink_to_three(cluster: &Arc<Cluster>) -> bool {
     let _one_at_a_time = cluster.nodes_change.lock().await;
     while cluster.members().len() > 3 {
@@ -246,10 +246,11 @@ async fn change_nodes(cluster: &Arc<Cluster>, node: u64, add: Option<serde_json:
         if let Some(body) = &mut add {
             body["peer"] = json!(cluster.peer(node));
         }
+        let admin = admin(cluster);
         let response = as_admin(cluster, async move {
             match add {
-                Some(body) => admin().put(&path, &body).await,
-                None => admin().delete(&path).await,
+                Some(body) => admin.put(&path, &body).await,
+                None => admin.delete(&path).await,
             }
         });
         match response.await {
