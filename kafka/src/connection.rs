@@ -16,6 +16,7 @@ mod reads;
 mod replicas;
 mod responses;
 mod rights;
+mod unenforced;
 mod upstream_requests;
 mod waiting;
 
@@ -235,6 +236,9 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         if self.session.hides_nodes(key, version) {
             self.note_client_id(length).await?;
         }
+        if !gateway.coordinates_groups() && self.refuse_if_limited(length, key, version).await? {
+            return Ok(());
+        }
         if let Some(versions) = gateway.answered(key) {
             if old_versions::is_for_upstream(key, version) {
                 return self.pass(length, key, version, true).await;
@@ -376,6 +380,11 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         }
         let gateway = self.session.gateway;
         if gateway.answered(key).is_none() || !configs::is_for_groups(key, version, body)? {
+            if let Some(reason) = self.session.unenforced_limit()
+                && configs::includes_groups(key, version, body)?
+            {
+                return Err(ConnectionError::Refused(reason));
+            }
             return self.pass_buffered(&frame, Pending::Passed(key, version)).await;
         }
         let upstream_groups = match self.session.broker {

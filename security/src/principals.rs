@@ -26,7 +26,7 @@ use subtle::ConstantTimeEq;
 /// What a principal may do. Each role includes the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Read everything.
+    /// Read groups, topics and the cluster.
     Read,
     /// Be a member of the principal's groups.
     Member,
@@ -57,7 +57,7 @@ impl FromStr for Role {
     }
 }
 
-/// The groups that a member may join, or to which another role is limited.
+/// The groups to which a principal is limited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Groups {
     All,
@@ -111,7 +111,7 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// Creates a principal with a valid name.
+    /// Creates a principal with a valid name. `groups` limits all its requests.
     pub fn new(name: &str, role: Role, groups: Groups) -> Result<Principal, String> {
         let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
         if name.is_empty() || name.len() > 64 || !name.chars().all(is_valid) {
@@ -119,13 +119,14 @@ impl Principal {
                 "{name:?} is not a valid principal name; use 1 to 64 letters, digits, - _ . or @"
             ));
         }
-        let is_limited = role != Role::Member && groups != Groups::All;
+        let is_limited = groups != Groups::All;
         Ok(Principal { name: name.into(), role, groups, is_limited })
     }
 
-    /// Limits a member to its groups for reading too. None if it has all groups.
-    pub fn limit_reads(self) -> Option<Principal> {
-        (self.groups != Groups::All).then_some(Principal { is_limited: true, ..self })
+    /// Lets a member read all groups. None for another role, which its prefixes always limit.
+    pub fn allow_all_reads(self) -> Option<Principal> {
+        let is_possible = self.role == Role::Member || !self.is_limited;
+        is_possible.then_some(Principal { is_limited: false, ..self })
     }
 
     /// The second meaning of a member's line with [`ONLY`]. In lines that Baton 0.4 or earlier has
@@ -133,7 +134,8 @@ impl Principal {
     /// token's hash selects the meaning.
     fn as_limited_member(&self) -> Option<Principal> {
         let groups = self.groups.to_string().strip_prefix(ONLY)?.parse().ok()?;
-        Principal { groups, ..self.clone() }.limit_reads().filter(|p| p.role == Role::Member)
+        let is_limited = self.role == Role::Member && groups != Groups::All;
+        is_limited.then(|| Principal { groups, is_limited, ..self.clone() })
     }
 
     /// The groups that the principal may read.
@@ -147,12 +149,17 @@ impl Principal {
             let Principal { name, role, .. } = self;
             return Err(format!("{name} has the role {role}; this request needs {needed}"));
         }
-        let Principal { name, role, groups, is_limited } = self;
+        let Principal { name, groups, is_limited, .. } = self;
         if group.map_or(*groups == Groups::All, |group| groups.contains(group)) {
             Ok(())
+        } else if *is_limited && group.is_none() {
+            Err(format!(
+                "{name} is limited to groups that start with {groups}, and this request concerns \
+                 the whole cluster; use a credential whose groups are *"
+            ))
         } else if *is_limited {
             Err(format!("{name} is limited to groups that start with {groups}"))
-        } else if needed == Role::Member && *role == Role::Member {
+        } else if needed == Role::Member {
             Err(format!("{name} may join only groups that start with {groups}"))
         } else {
             Ok(())
@@ -169,13 +176,14 @@ impl Principal {
 }
 
 const EVERYONE: &str = "*";
-/// Precedes the groups of a limited principal.
+/// Precedes the groups of a token that was created with a limit.
 const ONLY: &str = "only:";
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Credential {
     /// The SHA-256 hash of a token. Tokens are random, so they need neither salt nor a slow hash.
-    Token([u8; 32]),
+    /// `is_marked`: the line has [`ONLY`], which is part of the hash.
+    Token { hash: [u8; 32], is_marked: bool },
     /// A certificate of the CA with the name of the principal as a DNS name.
     Certificate,
     /// The client has authenticated at the upstream Kafka cluster with the name of the principal.
@@ -230,10 +238,6 @@ impl Authenticator {
             if principals.is_empty() && previous.is_some_and(|p| !p.is_empty()) {
                 return Err(no_principal(&name));
             }
-            // The caller reports those of the first content.
-            for warning in ignored_prefixes(&principals).filter(|_| previous.is_some()) {
-                tracing::warn!("{name}: {warning}");
-            }
             Ok(principals)
         };
         Reloaded::open(vec![file.clone()], parse)
@@ -244,12 +248,6 @@ impl Authenticator {
     pub fn check(&self) -> Result<(), FileError> {
         let name = self.file.display().to_string();
         if self.principals.get().is_empty() { Err(no_principal(&name)) } else { Ok(()) }
-    }
-
-    /// Describes each line whose prefixes have no effect.
-    pub fn warnings(&self) -> Vec<String> {
-        let file = self.file.display();
-        ignored_prefixes(&self.principals.get()).map(|text| format!("{file}: {text}")).collect()
     }
 
     /// A hash of the principals in use. It ignores comments, spacing and the order of lines.
@@ -280,10 +278,10 @@ impl Authenticator {
             principals.iter().find(|(p, c)| is_valid(p, c)).map(|(p, _)| p.clone())
         };
         if let Some(token) = token {
-            let (unlimited, limited) = (token_hash(token, false), token_hash(token, true));
-            return find(&|principal, credential| {
-                let hash = if principal.is_limited { &limited } else { &unlimited };
-                matches!(credential, Credential::Token(h) if bool::from(h.ct_eq(hash)))
+            let (plain, marked) = (token_hash(token, false), token_hash(token, true));
+            return find(&|_, credential| {
+                let Credential::Token { hash, is_marked } = credential else { return false };
+                hash.ct_eq(if *is_marked { &marked } else { &plain }).into()
             })
             .ok_or(AuthenticationError::Token);
         }
@@ -321,10 +319,10 @@ fn half_hash(bytes: &[u8]) -> u64 {
     u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
 }
 
-/// Principals files store this hash, so any change would lock tokens out. A limited token is hashed
-/// after the byte 0xff, which no text starts with. Its hash thus shows that the token is limited.
-fn token_hash(token: &str, is_limited: bool) -> [u8; 32] {
-    let marker: &[u8] = if is_limited { &[0xff] } else { &[] };
+/// Principals files store this hash, so any change would lock tokens out. A marked token is hashed
+/// after the byte 0xff, which no text starts with. It is thus invalid on a line without [`ONLY`].
+fn token_hash(token: &str, is_marked: bool) -> [u8; 32] {
+    let marker: &[u8] = if is_marked { &[0xff] } else { &[] };
     Sha256::new_with_prefix(marker).chain_update(token).finalize().into()
 }
 
@@ -337,30 +335,20 @@ pub fn new_token() -> Result<String, getrandom::Error> {
 
 /// The line of the principals file for a principal with this token. It contains only the hash.
 pub fn principal_line(principal: &Principal, token: &str) -> String {
-    format_line(principal, &Credential::Token(token_hash(token, principal.is_limited)))
+    let is_marked = principal.is_limited;
+    format_line(principal, &Credential::Token { hash: token_hash(token, is_marked), is_marked })
 }
 
 fn format_line(principal: &Principal, credential: &Credential) -> String {
-    let Principal { name, role, groups, is_limited } = principal;
+    let Principal { name, role, groups, .. } = principal;
+    let mark =
+        if matches!(credential, Credential::Token { is_marked: true, .. }) { ONLY } else { "" };
     let credential = match credential {
-        Credential::Token(hash) => format!("sha256:{}", hex::encode(hash)),
+        Credential::Token { hash, .. } => format!("sha256:{}", hex::encode(hash)),
         Credential::Certificate => "certificate".into(),
         Credential::Kafka => "kafka".into(),
     };
-    format!("{name} {role} {}{groups} {credential}\n", if *is_limited { ONLY } else { "" })
-}
-
-fn ignored_prefixes(principals: &Principals) -> impl Iterator<Item = String> {
-    let is_ignored = |p: &&Principal| p.role != Role::Member && p.groups != *p.visible_groups();
-    principals.iter().map(|(p, _)| &**p).filter(is_ignored).map(|p| {
-        format!(
-            "{} has the role {} for all groups, and {:?} is ignored. To limit it, replace the line \
-             with a token from `baton token create --groups`; otherwise write *",
-            p.name,
-            p.role,
-            p.groups.to_string()
-        )
-    })
+    format!("{name} {role} {mark}{groups} {credential}\n")
 }
 
 fn parse(text: &str) -> Result<Principals, String> {
@@ -368,10 +356,11 @@ fn parse(text: &str) -> Result<Principals, String> {
     for (number, line) in content_lines(text) {
         let (principal, credential) =
             parse_line(line).map_err(|e| format!("line {number}: {e}"))?;
-        if let (Some(limited), Credential::Token(hash)) =
+        if let (Some(limited), Credential::Token { hash, .. }) =
             (principal.as_limited_member(), &credential)
         {
-            principals.push((Arc::new(limited), Credential::Token(*hash)));
+            principals
+                .push((Arc::new(limited), Credential::Token { hash: *hash, is_marked: true }));
         }
         principals.push((principal, credential));
     }
@@ -390,19 +379,19 @@ fn parse_line(line: &str) -> Result<(Arc<Principal>, Credential), String> {
     };
     let role = role.parse()?;
     let limit = groups.strip_prefix(ONLY).filter(|_| role != Role::Member);
-    let (groups, is_limited) = (limit.unwrap_or(groups).parse()?, limit.is_some());
+    let groups = limit.unwrap_or(groups).parse()?;
     let credential = match credential.strip_prefix("sha256:") {
-        Some(hash) => Credential::Token(
-            parse_hash(hash).ok_or("a hash has 64 hexadecimal digits after sha256:")?,
-        ),
+        Some(hash) => Credential::Token {
+            hash: parse_hash(hash).ok_or("a hash has 64 hexadecimal digits after sha256:")?,
+            is_marked: limit.is_some(),
+        },
         None if credential == "certificate" => Credential::Certificate,
         None if credential == "kafka" => Credential::Kafka,
         None => return Err("the credential must be sha256:HASH, certificate or kafka".into()),
     };
+    // A member's reads are limited only by the second meaning of its line.
+    let is_limited = role != Role::Member && groups != Groups::All;
     let principal = match credential {
-        Credential::Certificate | Credential::Kafka if is_limited => {
-            return Err(format!("{ONLY} requires a token from `baton token create --groups`"));
-        }
         Credential::Kafka if name == EVERYONE => {
             Principal { name: name.into(), role, groups, is_limited }
         }

@@ -7,7 +7,7 @@ use crate::{
     serve::{Addresses, Options},
     settings::doubt,
 };
-use baton_security::{Authenticator, ClusterSecret};
+use baton_security::ClusterSecret;
 
 /// Problems and warnings, for the log of a node that starts.
 pub fn findings(options: &Options, security: &Security, addresses: &Addresses) -> Vec<String> {
@@ -41,15 +41,13 @@ fn certificate(options: &Options, security: &Security, addresses: &Addresses) ->
     checked.err().map(|e| e.to_string())
 }
 
-/// Secrets, passwords and principals that may not be what their author thinks.
+/// Secrets and passwords that may not be what their author thinks.
 fn warnings(options: &Options) -> Vec<String> {
     let secret = options.secret_file.iter().filter_map(|file| {
         let why = ClusterSecret::doubt(&std::fs::read(file).ok()?)?;
         Some(format!("--secret-file {} {why}. Use the same bytes on all nodes", file.display()))
     });
-    let principals = options.security.principals.clone().and_then(|f| Authenticator::open(f).ok());
-    let ignored = principals.iter().flat_map(Authenticator::warnings);
-    secret.chain(ignored).chain(kafka::doubts(&options.kafka)).collect()
+    secret.chain(kafka::doubts(&options.kafka)).collect()
 }
 
 /// Prints the result of `baton config check` for settings without errors.

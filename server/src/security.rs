@@ -167,12 +167,13 @@ pub struct NewToken {
     /// read, member or admin; each role includes the previous ones
     #[arg(long)]
     role: Role,
-    /// Limit the token to groups with these prefixes; without --limit-reads, a member can still
-    /// read all groups
+    /// Limit the token to groups with these prefixes
     #[arg(long, value_name = "PREFIX,...", default_value = "*")]
     groups: Groups,
-    /// Limit a member to --groups for reading too
-    #[arg(long)]
+    /// Limit a member to --groups for reading too; with false, it can read all groups, as a router
+    /// may need to
+    #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, default_value_t = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     limit_reads: bool,
     /// The file that the nodes read with --principals
     #[arg(long, env = "BATON_PRINCIPALS", value_name = "FILE")]
@@ -184,9 +185,9 @@ pub struct NewToken {
 pub fn token(TokenCommand::Create(new): TokenCommand) -> Result<ExitCode> {
     let mut principal =
         Principal::new(&new.name, new.role, new.groups).map_err(anyhow::Error::msg)?;
-    if new.limit_reads {
-        let usage = || baton_cli::Failure::usage("--limit-reads needs --groups with a prefix");
-        principal = principal.limit_reads().ok_or_else(usage)?;
+    if !new.limit_reads {
+        let usage = || baton_cli::Failure::usage("--limit-reads=false is only for --role member");
+        principal = principal.allow_all_reads().ok_or_else(usage)?;
     }
     let token = create_token(&principal, &new.file)?;
     let limit = match &principal.groups {
@@ -196,9 +197,7 @@ pub fn token(TokenCommand::Create(new): TokenCommand) -> Result<ExitCode> {
     let visible = match (principal.visible_groups(), &principal.groups) {
         (Groups::Prefixes(_), _) => "only these groups, as well as topics and the cluster's health",
         (Groups::All, Groups::All) => "all groups, including their keys and errors",
-        (Groups::All, Groups::Prefixes(_)) => {
-            "all groups, including other teams' keys and errors; --limit-reads prevents that"
-        }
+        (Groups::All, Groups::Prefixes(_)) => "all groups, including other teams' keys and errors",
     };
     baton_cli::print_note(&format!(
         "{} has the role {}{limit}. It can read {visible}.\nThe nodes accept this token within {} s \

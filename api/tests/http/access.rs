@@ -43,7 +43,7 @@ async fn start_with_tokens(fake: &Fake) -> (SocketAddr, Tokens) {
     (start_router(authenticated_router(fake.clone(), Some(authenticator(&file)))).await, tokens)
 }
 
-fn authenticator(principals: &str) -> Arc<Authenticator> {
+pub fn authenticator(principals: &str) -> Arc<Authenticator> {
     let path = temporary_path();
     std::fs::write(&path, principals).unwrap();
     let authenticator = Authenticator::open(path.clone()).unwrap();
@@ -55,7 +55,7 @@ fn temporary_path() -> PathBuf {
     std::env::temp_dir().join(&new_token().unwrap()[..30])
 }
 
-fn tls(ca: &TestCa, issued: &CertifiedKey) -> Arc<NodeTls> {
+pub fn tls(ca: &TestCa, issued: &CertifiedKey) -> Arc<NodeTls> {
     let dir = temporary_path();
     std::fs::create_dir(&dir).unwrap();
     let tls = NodeTls::open(ca.write(&dir, issued).unwrap()).unwrap();
@@ -147,86 +147,6 @@ async fn a_role_that_is_too_small_is_refused() {
     assert_eq!(call_with(at, "PUT", "/v1/topics/t", &tokens.admin, topic).await.status, 200);
 }
 
-async fn start_as(fake: &Fake, role: Role, groups: &str) -> (SocketAddr, &'static str) {
-    start_for(fake, Principal::new("ann", role, groups.parse().unwrap()).unwrap()).await
-}
-
-async fn start_for(fake: &Fake, principal: Principal) -> (SocketAddr, &'static str) {
-    let line = principal_line(&principal, "t");
-    let router = authenticated_router(fake.clone(), Some(authenticator(&line)));
-    (start_router(router).await, "authorization: Bearer t\r\n")
-}
-
-/// Method, path and body of every operation, and of the requests whose handlers check the role.
-fn all_requests() -> Vec<(String, String, &'static str)> {
-    let mut all = vec![
-        ("DELETE".into(), "/v1/groups/{group}/members/m?force=true".into(), ""),
-        (
-            "DELETE".into(),
-            format!("/v1/groups/{{group}}/members/m?dead=true&incarnation={:032}", 7),
-            "",
-        ),
-        ("PUT".into(), "/v1/groups/{group}/offsets".into(), r#"{"offsets":[]}"#),
-    ];
-    for (path, methods) in openapi_document()["paths"].as_object().unwrap() {
-        let path = ["{topic}", "{member}", "{key}", "{id}"]
-            .iter()
-            .fold(path.clone(), |path, p| path.replace(p, "1"));
-        let methods = methods.as_object().unwrap().keys().filter(|m| *m != "parameters");
-        all.extend(methods.map(|method| (method.to_uppercase(), path.clone(), "")));
-    }
-    all
-}
-
-#[tokio::test]
-async fn a_limited_role_has_all_its_rights_for_its_groups_and_none_for_others() {
-    let fake = Fake::default();
-    fake.0.lock().unwrap().shown = &["shop-1", "payroll"];
-    let (open, mut lists) = (start(&fake).await, 0);
-    for (role, reads_all) in Role::ALL.map(|r| (r, false)).into_iter().chain([(Role::Member, true)])
-    {
-        let (unlimited, token) = start_as(&fake, role, "*").await;
-        let mut ann = Principal::new("ann", role, "cart,shop-".parse().unwrap()).unwrap();
-        if role == Role::Member && !reads_all {
-            ann = ann.limit_reads().unwrap();
-        }
-        let (limited, _) = start_for(&fake, ann).await;
-        for (method, path, body) in all_requests() {
-            call(open, "PUT", "/v1/topics/1", r#"{"partitions":1}"#).await;
-            let send = async |at, group| {
-                call_with(at, &method, &path.replace("{group}", group), token, body).await
-            };
-            let what = format!("{role} {method} {path}");
-            let (own, full) = (send(limited, "shop%2D1").await, send(unlimited, "shop-1").await);
-            let is_read = method == "GET" || path.ends_with("/plan");
-            if path.contains("{group}") {
-                assert_eq!(own.status, full.status, "{what}");
-                for other in ["payroll", "shop", "Shop-1", "x%2Fshop-1", "shop-%FF"] {
-                    let is_refused = send(limited, other).await.status == 403;
-                    assert_eq!(is_refused, !reads_all || !is_read, "{what} {other}");
-                }
-            } else if reads_all || (role == Role::Admin && path == "/v1/tickets") {
-                assert_eq!(own.status, full.status, "{what}");
-                assert_eq!(own.body.contains("payroll"), full.body.contains("payroll"), "{what}");
-            } else if !is_read || ["/v1/backup", "/metrics"].contains(&&*path) {
-                assert_eq!(own.status, 403, "{what}");
-            } else {
-                let count = |reply: &Reply, group| reply.body.matches(group).count();
-                assert_eq!((own.status, count(&own, "payroll")), (200, 0), "{what}");
-                assert_eq!(count(&own, "shop-1"), count(&full, "shop-1"), "{what}");
-                lists += usize::from(full.body.contains("payroll"));
-            }
-        }
-    }
-    assert_eq!(lists, 3 * 6, "groups, keys, lag, events, cluster and a topic's status");
-    let (at, token) = start_as(&fake, Role::Admin, "shop-").await;
-    call_with(at, "GET", "/v1/events?group=payroll", token, "").await.problem(code::FORBIDDEN);
-    assert_eq!(
-        call_with(at, "GET", "/v1/whoami", token, "").await.json()["groups"],
-        json!(["shop-"])
-    );
-}
-
 #[tokio::test]
 async fn a_stream_ends_when_the_groups_of_its_principal_change() {
     let ann = Principal::new("ann", Role::Read, "g,h".parse().unwrap()).unwrap();
@@ -290,7 +210,8 @@ async fn another_principal_has_another_incarnation() {
 async fn what_stays_open_ends_when_its_principal_loses_the_right() {
     let (path, token) = (temporary_path(), new_token().unwrap());
     let line = |role, groups: &str| {
-        principal_line(&Principal::new("ann", role, groups.parse().unwrap()).unwrap(), &token)
+        let ann = Principal::new("ann", role, groups.parse().unwrap()).unwrap();
+        principal_line(&ann.allow_all_reads().unwrap(), &token)
     };
     std::fs::write(&path, line(Role::Admin, "*")).unwrap();
     let authenticator = Arc::new(Authenticator::open(path.clone()).unwrap());

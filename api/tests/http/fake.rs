@@ -15,6 +15,7 @@ use baton_node::{
     FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotal, GroupTotals, KeySearch, NodeChange,
     NodeChangeStatus, ReadBudget, RoutesQuery, TopicOffsets,
 };
+use baton_security::Stream as Connection;
 use baton_testkit::PATIENCE;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use prometheus_client::{metrics::gauge::ConstGauge, registry::Registry};
@@ -349,10 +350,9 @@ impl Reply {
 /// Sends raw bytes. The write may fail: the server can respond and close the connection before it
 /// has read all headers.
 pub async fn raw(at: SocketAddr, text: &[u8]) -> Reply {
-    send(at, text, false).await
+    send(TcpStream::connect(at).await.unwrap(), text, false).await
 }
-async fn send(at: SocketAddr, text: &[u8], must_send_all: bool) -> Reply {
-    let mut s = TcpStream::connect(at).await.unwrap();
+async fn send(mut s: impl Connection, text: &[u8], must_send_all: bool) -> Reply {
     let sent = s.write_all(text).await.and(s.flush().await);
     if must_send_all {
         sent.expect("the server reads the whole body");
@@ -375,8 +375,17 @@ pub async fn call_with(
     headers: &str,
     body: &str,
 ) -> Reply {
+    call_over(TcpStream::connect(at).await.unwrap(), method, path, headers, body).await
+}
+pub async fn call_over(
+    connection: impl Connection,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> Reply {
     send(
-        at,
+        connection,
         format!(
             "{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{headers}\
              content-length: {}\r\n\r\n{body}",

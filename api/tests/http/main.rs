@@ -17,5 +17,6 @@ mod members;
 mod nodes;
 mod openapi;
 mod reads;
+mod roles;
 mod streams;
 mod tickets;

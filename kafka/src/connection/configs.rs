@@ -19,10 +19,37 @@ fn is_at_upstream(name: &str) -> bool {
     name.starts_with("share.")
 }
 
+/// The resource type of a group.
+const GROUP: i8 = 32;
+
 /// Requests about groups are answered by Baton, unless they change settings of share groups. All
 /// others are answered by the upstream.
 pub fn is_for_groups(key: i16, version: i16, body: &[u8]) -> Result<bool, DecodeError> {
-    const GROUP: i8 = 32;
+    let Some(Resources { types, changed }) = resources(key, version, body)? else {
+        return Ok(true);
+    };
+    let is_for_upstream = !changed.is_empty() && changed.iter().all(|name| is_at_upstream(name));
+    Ok(!types.is_empty() && types.iter().all(|t| *t == GROUP) && !is_for_upstream)
+}
+
+/// Whether a request for settings concerns any group.
+pub fn includes_groups(key: i16, version: i16, body: &[u8]) -> Result<bool, DecodeError> {
+    // Since version 1, an empty list asks for the resources of all types.
+    let lists_all =
+        |types: &[i8]| key == api::LIST_CONFIG_RESOURCES && version > 0 && types.is_empty();
+    Ok(resources(key, version, body)?
+        .is_some_and(|r| r.types.contains(&GROUP) || lists_all(&r.types)))
+}
+
+/// What a request for settings names.
+struct Resources {
+    types: Vec<i8>,
+    /// The settings that it changes.
+    changed: Vec<String>,
+}
+
+/// None for a request that is not about settings.
+fn resources(key: i16, version: i16, body: &[u8]) -> Result<Option<Resources>, DecodeError> {
     let mut changed = Vec::new();
     let types: Vec<i8> = match key {
         api::DESCRIBE_CONFIGS => {
@@ -44,10 +71,9 @@ pub fn is_for_groups(key: i16, version: i16, body: &[u8]) -> Result<bool, Decode
         api::LIST_CONFIG_RESOURCES => {
             ListConfigResourcesRequest::decode(body, version)?.resource_types
         }
-        _ => return Ok(true),
+        _ => return Ok(None),
     };
-    let is_for_upstream = !changed.is_empty() && changed.iter().all(|name| is_at_upstream(name));
-    Ok(!types.is_empty() && types.iter().all(|t| *t == GROUP) && !is_for_upstream)
+    Ok(Some(Resources { types, changed }))
 }
 
 impl<R: AsyncRead + Unpin> Requests<'_, R> {

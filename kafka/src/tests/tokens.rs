@@ -1,4 +1,4 @@
-//! An API token gives a Kafka user of the same name no way around its limit.
+//! A Kafka user has no way around its prefixes, not even with an API token of the same name.
 
 use super::*;
 use crate::test_upstream::TOPIC;
@@ -47,8 +47,14 @@ impl Sweep {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_group_request_shows_or_changes_another_group() {
     let shop = Principal::new("shop", Role::Member, "shop-".parse().expect("a prefix"));
-    let shop = shop.expect("valid").limit_reads().expect("it has a prefix");
-    let roles = rights::authenticator(&(principal_line(&shop, PASSWORD) + "root admin * kafka"));
+    check_all_requests(&principal_line(&shop.expect("valid"), PASSWORD)).await;
+    check_all_requests("shop admin shop- kafka\n").await;
+    check_all_requests("* read shop- kafka\n").await;
+}
+
+/// `line` limits the user `shop`.
+async fn check_all_requests(line: &str) {
+    let roles = rights::authenticator(&format!("{line}root admin * kafka"));
     let (groups, _upstream) = crate::groups::tests::start().await;
     let all: BTreeSet<i16> = groups.versions().into_iter().map(|(key, _)| key).collect();
     let upstream = with!(UpstreamConfig, credentials: plain("baton", PASSWORD));
@@ -98,4 +104,48 @@ async fn no_group_request_shows_or_changes_another_group() {
         resource_type: GROUP, resource_name: g);
     s.expect_refusal(with!(IncrementalAlterConfigsRequest, resources: [resource])).await;
     assert_eq!(s.left, BTreeSet::new(), "add these to the test");
+}
+
+#[tokio::test]
+async fn a_limited_client_uses_no_group_that_the_upstream_coordinates() {
+    let roles = rights::authenticator("shop admin shop- kafka\nann member shop- kafka");
+    let upstream = with!(UpstreamConfig, credentials: plain("baton", PASSWORD));
+    let mut setup =
+        setup_for(Arc::new(crate::groups::UpstreamGroups), upstream, None, Some(roles)).await;
+    let find = with!(FindCoordinatorRequest, coordinator_keys: ["shop-1".into()]);
+    let mut ann = rights::login(&setup, "ann").await;
+    assert_eq!(ann.request(&find, 4).await.expect("passed").coordinators[0].error_code, 0);
+    ann.request(&with!(ListGroupsRequest), 4).await.expect("passed");
+
+    let mut shop = rights::login(&setup, "shop").await;
+    let refused = shop.request(&find, 4).await.expect("answered").coordinators.remove(0);
+    assert_eq!(refused.error_code, 30);
+    assert!(refused.error_message.is_some_and(|text| text.contains("--upstream-groups")));
+    shop.request(&with!(MetadataRequest), 12).await.expect("topics are left to Kafka");
+    let transaction = FindCoordinatorRequest { key_type: 1, ..find };
+    assert_eq!(shop.request(&transaction, 4).await.expect("passed").coordinators[0].error_code, 0);
+
+    assert!(shop.request(&with!(ListGroupsRequest), 4).await.is_err());
+    let resource = with!(DescribeConfigsRequestDescribeConfigsResource, resource_type: GROUP);
+    let describe = with!(DescribeConfigsRequest, resources: [resource, Default::default()]);
+    assert!(rights::login(&setup, "shop").await.request(&describe, 4).await.is_err());
+    for _ in 0..2 {
+        let end = setup.ended.recv().await.expect("a connection has ended");
+        assert!(matches!(&end, Err(ConnectionError::Refused(r)) if r.contains("shop-")), "{end:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limited_client_changes_no_group_setting_at_the_upstream() {
+    let roles = rights::authenticator("shop admin shop- kafka");
+    let (groups, _upstream) = crate::groups::tests::start().await;
+    let upstream = with!(UpstreamConfig, credentials: plain("baton", PASSWORD));
+    let mut setup = setup_for(Arc::new(groups), upstream, None, Some(roles)).await;
+    let config = with!(AlterConfigsRequestAlterableConfig, name: "share.isolation.level");
+    let resource = with!(AlterConfigsRequestAlterConfigsResource,
+        resource_type: GROUP, resource_name: "payroll", configs: [config]);
+    let alter = with!(AlterConfigsRequest, resources: [resource]);
+    assert!(rights::login(&setup, "shop").await.request(&alter, 2).await.is_err());
+    let end = setup.ended.recv().await.expect("a connection has ended");
+    assert!(matches!(&end, Err(ConnectionError::Refused(r)) if r.contains("shop-")), "{end:?}");
 }

@@ -7,6 +7,8 @@ fn principal(role: Role, groups: &str) -> Principal {
 #[test]
 fn roles_include_the_previous_ones_and_members_have_their_groups() {
     let member = principal(Role::Member, "billing-,invoices");
+    assert!(member.check(Role::Read, Some("other")).is_err());
+    let member = member.allow_all_reads().expect("a member");
     assert_eq!(member.check(Role::Read, Some("other")), Ok(()));
     assert_eq!(member.check(Role::Member, Some("billing-1")), Ok(()));
     assert_eq!(member.check(Role::Member, Some("invoices")), Ok(()));
@@ -26,32 +28,50 @@ fn open(text: &str) -> Authenticator {
 #[test]
 fn a_limited_token_is_invalid_without_its_limit() {
     for role in Role::ALL {
-        let line =
-            principal_line(&principal(role, "shop-").limit_reads().expect("a prefix"), "secret");
+        let line = principal_line(&principal(role, "shop-"), "secret");
         let ann = open(&line).authenticate(Some("secret"), &[]).expect("a valid token");
         let allowed =
             [Some("shop-1"), Some("shop"), None].map(|g| ann.check(Role::Read, g).is_ok());
-        assert_eq!((allowed, open(&line).warnings().len()), ([true, false, false], 0));
-        // This is how Baton 0.3 reads the line.
+        assert_eq!(allowed, [true, false, false]);
         let unlimited = open(&line.replace(ONLY, ""));
         assert_eq!(unlimited.authenticate(Some("secret"), &[]), Err(AuthenticationError::Token));
     }
 }
 
 #[test]
-fn lines_of_earlier_versions_keep_their_access_and_get_a_warning() {
+fn prefixes_limit_every_credential_except_the_reads_of_a_plain_member_line() {
     let hash = hex::encode(Sha256::digest("secret"));
-    let others = "bob read a certificate\ncy admin b kafka\ndi member c kafka\ned read * kafka";
-    let file = open(&format!("ann admin shop- sha256:{hash}\n{others}"));
-    let ann = file.authenticate(Some("secret"), &[]).expect("a valid token");
+    for role in Role::ALL {
+        let lines = [&format!("sha256:{hash}"), "certificate", "kafka"]
+            .map(|credential| format!("ann {role} shop- {credential}\n"));
+        let file = open(&format!("{}* {role} shop- kafka", lines.concat()));
+        for found in [
+            file.authenticate(Some("secret"), &[]).ok(),
+            file.authenticate(None, &["ann".into()]).ok(),
+            file.kafka_client(Some("ann")),
+            file.kafka_client(None),
+        ] {
+            let found = found.expect("a principal");
+            let groups = [Some("shop-1"), Some("payroll"), None];
+            assert_eq!(groups.map(|g| found.check(role, g).is_ok()), [true, false, false]);
+            assert_eq!(found.check(Role::Read, Some("payroll")).is_ok(), role == Role::Member);
+        }
+        // Nodes of different versions compare this number.
+        assert_eq!(open(&lines[0]).digest(), half_hash(lines[0].as_bytes()));
+    }
+}
+
+#[test]
+fn a_marked_token_can_be_given_all_groups() {
+    let line = principal_line(&principal(Role::Admin, "shop-"), "secret").replace("shop-", "*");
+    let ann = open(&line).authenticate(Some("secret"), &[]).expect("a valid token");
     assert_eq!(ann.check(Role::Admin, None), Ok(()));
-    assert_eq!(file.warnings().len(), 3, "{:?}", file.warnings());
 }
 
 #[test]
 fn the_prefix_of_an_ordinary_member_may_look_like_a_limit() {
     for prefix in ["only:shop-", "only:"] {
-        let member = principal(Role::Member, prefix);
+        let member = principal(Role::Member, prefix).allow_all_reads().expect("a member");
         let line = principal_line(&member, "secret");
         assert_eq!(open(&line).authenticate(Some("secret"), &[]), Ok(member.into()));
         assert_eq!(open(&line).digest(), half_hash(line.as_bytes()), "as in Baton 0.4");
@@ -117,8 +137,7 @@ fn errors_name_the_line_but_not_its_content() {
         "ann king * certificate",
         "ann read a* certificate",
         "* read * certificate",
-        "ann admin only:a certificate",
-        "* admin only:a kafka",
+        "ann admin only: certificate",
     ] {
         let error = parse(&format!("# first\n{bad}")).expect_err(bad);
         assert!(error.starts_with("line 2: ") && !error.contains(secret), "{error}");

@@ -163,7 +163,7 @@ const COMMANDS: &[(&str, i32)] = &[
     ("topic delete t --yes", 0),
     ("upgrade finish", 0),
     ("token create ann --role read --file principals", 0),
-    ("token create ann --role member --limit-reads --file principals", 2),
+    ("token create ann --role read --groups a --limit-reads=false --file principals", 2),
     ("token create ann --role read --file missing/principals", 1),
     ("certificate node localhost", 1),
     ("certificate client ann", 1),

@@ -94,8 +94,8 @@ fn a_team_administers_only_its_own_groups_and_every_deletion_is_audited() {
 fn a_worker_reads_what_token_create_says() {
     let (dir, [http, peer]) = (Dir::new("reads"), addresses());
     let [payroll, shop] = [
-        ("pay --groups=payroll", "can read all groups"),
-        ("shop --groups=shop- --limit-reads", "can read only these groups"),
+        ("pay --groups=payroll --limit-reads=false", "can read all groups"),
+        ("shop --groups=shop-", "can read only these groups"),
     ]
     .map(|(options, note)| {
         let line = format!("token create --role=member --file=principals {options}");
