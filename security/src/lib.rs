@@ -37,7 +37,7 @@ pub use principals::{
     AuthenticationError, Authenticator, Groups, Principal, Role, new_token, principal_hash,
     principal_line,
 };
-pub use reload::Reloaded;
+pub use reload::{Reloaded, SETTLED_AFTER};
 pub use resolver::{Patience, Resolver};
 #[cfg(feature = "authority")]
 pub use sasl::scram_server_response;

@@ -13,6 +13,8 @@
 //!
 //! A name may have several lines, so that a token can be replaced while both are valid.
 
+mod faulty;
+
 use crate::{
     FileError,
     reload::Reloaded,
@@ -20,7 +22,7 @@ use crate::{
     tls::NO_DNS_NAME,
 };
 use sha2::{Digest, Sha256};
-use std::{collections::BTreeSet, fmt, path::PathBuf, str::FromStr, sync::Arc};
+use std::{collections::BTreeSet, fmt, path::PathBuf, str::FromStr, sync::Arc, time::Instant};
 use subtle::ConstantTimeEq;
 
 /// What a principal may do. Each role includes the previous ones.
@@ -257,9 +259,16 @@ impl Authenticator {
         half_hash(String::from_iter(lines).as_bytes())
     }
 
-    /// Reads the file again. Returns it if its content is refused.
+    /// Reads the file again. Returns it if its content is refused. Such a file still revokes the
+    /// credentials that were deleted from it, once it has [settled](crate::SETTLED_AFTER).
     pub fn reload(&self) -> Vec<PathBuf> {
-        self.principals.reload()
+        self.reload_at(Instant::now())
+    }
+
+    fn reload_at(&self, now: Instant) -> Vec<PathBuf> {
+        self.principals.reload_or_salvage(now, |contents, previous| {
+            faulty::drop_deleted(&decode_text(&contents[0]), previous)
+        })
     }
 
     /// Calls `find`, now and after each change of the principals, until it finds something.

@@ -5,12 +5,16 @@ use sha2::{Digest, Sha256};
 use std::{
     path::PathBuf,
     sync::{Arc, Mutex, PoisonError, RwLock},
+    time::{Duration, Instant},
 };
 use tokio::sync::Notify;
 
 /// Makes a value from the contents of the files. It gets the value in use too, if there is one.
 type Parser<T> = dyn Fn(&[Vec<u8>], Option<&T>) -> Result<T, FileError> + Send + Sync;
 type Hash = [u8; 32];
+
+/// A file that has not changed for this long is no longer being written.
+pub const SETTLED_AFTER: Duration = Duration::from_secs(2);
 
 /// A value that follows its files.
 pub struct Reloaded<T> {
@@ -27,6 +31,8 @@ struct Seen {
     in_use: Vec<Hash>,
     /// Why the last contents are not in use.
     refused: Option<FileError>,
+    /// The hashes of those contents, and when they were first read.
+    refused_since: Option<(Vec<Hash>, Instant)>,
 }
 
 impl<T> Reloaded<T> {
@@ -37,7 +43,8 @@ impl<T> Reloaded<T> {
     ) -> Result<Self, FileError> {
         let contents = files.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         let current = RwLock::new(Arc::new(parse(&contents, None)?));
-        let seen = Mutex::new(Seen { in_use: hashes(&contents), refused: None });
+        let seen =
+            Mutex::new(Seen { in_use: hashes(&contents), refused: None, refused_since: None });
         Ok(Self { files, parse: Box::new(parse), seen, current, changed: Notify::new() })
     }
 
@@ -61,6 +68,16 @@ impl<T> Reloaded<T> {
     /// once, and the changed files are returned. They may be usable later, as a certificate that
     /// begins tomorrow.
     pub fn reload(&self) -> Vec<PathBuf> {
+        self.reload_or_salvage(Instant::now(), |_, _| None)
+    }
+
+    /// As [`reload`](Self::reload). Once refused contents have not changed for [`SETTLED_AFTER`],
+    /// `salvage` gets them and the current value, and can return a replacement.
+    pub(crate) fn reload_or_salvage(
+        &self,
+        now: Instant,
+        salvage: impl FnOnce(&[Vec<u8>], &T) -> Option<T>,
+    ) -> Vec<PathBuf> {
         let contents: Vec<_> = self.files.iter().map(read).collect();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let changed: Vec<PathBuf> = (self.files.iter().zip(&contents).zip(&seen.in_use))
@@ -71,11 +88,11 @@ impl<T> Reloaded<T> {
             return changed;
         }
         let contents = contents.into_iter().collect::<Result<Vec<_>, _>>();
-        match contents.and_then(|c| Ok(((self.parse)(&c, Some(&self.get()))?, hashes(&c)))) {
+        let parse = |c: &Vec<_>| Ok(((self.parse)(c, Some(&self.get()))?, hashes(c)));
+        match contents.as_ref().map_err(FileError::clone).and_then(parse) {
             Ok((value, in_use)) => {
-                *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(value);
-                *seen = Seen { in_use, refused: None };
-                self.changed.notify_waiters();
+                self.set(value);
+                *seen = Seen { in_use, refused: None, refused_since: None };
                 tracing::info!(files = ?self.files, "reloaded changed files");
                 Vec::new()
             }
@@ -87,9 +104,30 @@ impl<T> Reloaded<T> {
                     );
                 }
                 seen.refused = Some(error);
+                if let Some(contents) = seen.settled(contents.ok(), now)
+                    && let Some(value) = salvage(&contents, &self.get())
+                {
+                    self.set(value);
+                }
                 changed
             }
         }
+    }
+
+    fn set(&self, value: T) {
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(value);
+        self.changed.notify_waiters();
+    }
+}
+
+impl Seen {
+    /// Notes refused contents, and returns them if they have settled. None: they are unreadable.
+    fn settled(&mut self, contents: Option<Vec<Vec<u8>>>, now: Instant) -> Option<Vec<Vec<u8>>> {
+        let (earlier, contents) = (self.refused_since.take(), contents?);
+        let hashes = hashes(&contents);
+        let since = earlier.filter(|(same, _)| *same == hashes).map_or(now, |(_, since)| since);
+        self.refused_since = Some((hashes, since));
+        (now.duration_since(since) >= SETTLED_AFTER).then_some(contents)
     }
 }
 

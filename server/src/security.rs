@@ -6,8 +6,8 @@ use baton_api::{Readings, TakeReadings};
 use baton_cli::Output;
 use baton_kafka::GatewayConfig;
 use baton_security::{
-    Authenticator, ClusterSecret, Expiration, Groups, NodeTls, Principal, Role, TlsFiles,
-    decode_text, encode_like, new_token, principal_line,
+    Authenticator, ClusterSecret, Expiration, Groups, NodeTls, Principal, Role, SETTLED_AFTER,
+    TlsFiles, decode_text, encode_like, new_token, principal_line,
 };
 use std::{
     fs::OpenOptions,
@@ -112,15 +112,18 @@ impl Security {
         let watched = shared.clone();
         std::thread::spawn(move || {
             let ((security, gateway, refused), mut warned) = (&*watched, Vec::new());
+            let mut interval = RELOAD_INTERVAL;
             loop {
                 warn_of_ends(&security.expirations(gateway.as_ref()), &mut warned);
-                if let Ok(()) = hangup.recv_timeout(RELOAD_INTERVAL) {
+                if let Ok(()) = hangup.recv_timeout(interval) {
                     tracing::info!(
                         "SIGHUP: reloading certificates, keys, principals and the cluster secret; \
                          other settings need a restart"
                     );
                 }
                 let files = security.reload(&secret, gateway.as_ref());
+                // A faulty principals file revokes credentials as soon as it has settled.
+                interval = if files.is_empty() { RELOAD_INTERVAL } else { SETTLED_AFTER };
                 *refused.lock().unwrap_or_else(PoisonError::into_inner) = files;
             }
         });

@@ -153,3 +153,78 @@ fn incarnations_of_two_principals_differ_in_the_first_half() {
     assert_ne!(bind("a", 1), bind("a", 2));
     assert_ne!(bind("a", 1) >> 64, bind("b", 1) >> 64);
 }
+
+/// A principals file that a test edits, and a clock that only the test advances.
+struct Edited {
+    path: PathBuf,
+    file: Authenticator,
+    now: Instant,
+}
+
+impl Edited {
+    /// The tokens `old` and `new` of ann, the token `root` of admin, a certificate and a Kafka user.
+    fn lines() -> [String; 5] {
+        let token = |name, token| {
+            principal_line(&Principal::new(name, Role::Admin, Groups::All).expect("valid"), token)
+        };
+        let [bob, cy] = ["bob read * certificate\n", "cy read * kafka\n"].map(String::from);
+        [token("ann", "old"), token("ann", "new"), token("admin", "root"), bob, cy]
+    }
+
+    fn open() -> Edited {
+        let path = std::env::temp_dir().join(new_token().expect("random bytes"));
+        std::fs::write(&path, Edited::lines().concat()).expect("write");
+        let file = Authenticator::open(path.clone()).expect("a valid file");
+        Edited { path, file, now: Instant::now() }
+    }
+
+    /// Writes the file, and reloads it at once and `ms` later. Returns the credentials that work.
+    fn write(&mut self, text: &str, ms: u64) -> String {
+        std::fs::write(&self.path, text).expect("write");
+        self.file.reload_at(self.now);
+        self.now += std::time::Duration::from_millis(ms);
+        self.file.reload_at(self.now);
+        let tokens = ["old", "new", "root", "added"].into_iter();
+        let tokens = tokens.filter(|token| self.file.authenticate(Some(token), &[]).is_ok());
+        let bob = self.file.authenticate(None, &["bob".into()]).ok().map(|_| "bob");
+        let cy = self.file.kafka_client(Some("cy")).map(|_| "cy");
+        Vec::from_iter(tokens.chain(bob).chain(cy)).join(" ")
+    }
+}
+
+impl Drop for Edited {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.path);
+    }
+}
+
+#[test]
+fn a_faulty_file_revokes_only_what_was_deleted_from_it() {
+    let [old, new, root, bob, cy] = Edited::lines();
+    let added = principal_line(&principal(Role::Admin, "*"), "added");
+    let typo = "dan admin * certficate\n";
+    for (text, left) in [
+        (format!("{old}{new}{root}{bob}{cy}{added}{typo}"), "old new root bob cy"),
+        (format!("{new}{root}{bob}{cy}{typo}"), "new root bob cy"),
+        (format!("{old}{new}# {root}{bob}{cy}{typo}"), "old new bob cy"),
+        (format!("{root}bob read * kafka\ncy read * certificate\n{typo}"), "root"),
+        (format!("{root}ann admin * sha256:cut\nbob raed * certificate\n"), "old new root bob"),
+        (format!("{root}{}", old.replace("ann ", "a nn ")), "old root"),
+        (format!("{} {bob}", root.trim()), "root bob"),
+        ("".into(), "old new root bob cy"),
+        ("# nobody\n".into(), "old new root bob cy"),
+    ] {
+        assert_eq!(Edited::open().write(&text, 2_000), left, "{text}");
+    }
+}
+
+#[test]
+fn a_faulty_file_revokes_nothing_while_it_changes() {
+    let (mut edited, lines) = (Edited::open(), Edited::lines().concat());
+    for length in [5, 20, 100] {
+        assert_eq!(edited.write(&lines[..length], 1_999), "old new root bob cy");
+    }
+    assert_eq!(edited.write(&lines[..100], 1), "old new");
+    assert_eq!(edited.file.reload(), [edited.path.clone()], "the file is still refused");
+    assert_eq!(edited.write(&lines, 0), "old new root bob cy");
+}

@@ -43,6 +43,12 @@ impl Dir {
         (status.success(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
     }
 
+    /// Adds a token to the file `principals`, and returns it.
+    fn create_admin(&self, name: &str) -> String {
+        let args = ["token", "create", name, "--role", "admin", "--file", "principals"];
+        String::from_utf8(output(&mut self.baton(&args, &[])).stdout).unwrap()
+    }
+
     fn path(&self, name: &str) -> String {
         self.0.join(name).display().to_string()
     }
@@ -127,12 +133,7 @@ impl Client {
 #[test]
 fn a_protected_node_survives_what_happens_to_its_files() {
     let dir = Dir::new("files");
-    let token = |name: &str| {
-        let args = ["token", "create", name, "--role", "admin", "--file", "principals"];
-        let output = output(&mut dir.baton(&args, &[]));
-        String::from_utf8(output.stdout).unwrap()
-    };
-    let ann = token("ann");
+    let ann = dir.create_admin("ann");
     for args in [&["certificate", "ca"][..], &["certificate", "node", "127.0.0.1", "localhost"]] {
         let (done, printed) = dir.run(args, &[]);
         assert!(done, "{printed}");
@@ -171,11 +172,20 @@ fn a_protected_node_survives_what_happens_to_its_files() {
     let finished = client.call(Method::POST, "/v1/upgrade/finish").unwrap();
     assert!(finished.contains("feature_level"), "{finished}");
 
+    edit_principals(&dir, &mut node, &http, &client);
+
+    let status = node.0.stop();
+    assert!(status.success(), "{status}: {}", dir.log());
+}
+
+/// `client` has the only token so far.
+fn edit_principals(dir: &Dir, node: &mut Node, http: &str, client: &Client) {
     // SIGHUP reads the files again. An empty file locks nobody out.
-    let bob = token("bob");
+    let bob = dir.create_admin("bob");
     node.0.signal(libc::SIGHUP);
-    let as_bob = Client::new(&http, &dir.0.join("ca.pem"), &bob);
+    let as_bob = Client::new(http, &dir.0.join("ca.pem"), &bob);
     eventually("the new token", || as_bob.call(Method::GET, "/v1/whoami"));
+    let lines = fs::read_to_string(dir.0.join("principals")).unwrap();
     fs::write(dir.0.join("principals"), "").unwrap();
     node.0.signal(libc::SIGHUP);
     eventually("a warning", || dir.log().contains("contains no principal"));
@@ -185,8 +195,13 @@ fn a_protected_node_survives_what_happens_to_its_files() {
         metrics.contains("baton_file_refused{file=\"principals\"} 1").then_some(())
     });
 
-    let status = node.0.stop();
-    assert!(status.success(), "{status}: {}", dir.log());
+    // A typo does not keep a deleted token valid.
+    let of_ann = lines.lines().next().unwrap();
+    fs::write(dir.0.join("principals"), format!("{of_ann}\ncy raed * certificate")).unwrap();
+    eventually("the revocation", || {
+        as_bob.call(Method::GET, "/v1/whoami").is_err_and(|e| e.contains("UNAUTHENTICATED"))
+    });
+    client.call(Method::GET, "/v1/whoami").unwrap();
 }
 
 #[test]
