@@ -7,6 +7,7 @@ use baton_coordinator::{
     consumer_protocol::{
         CONSUMER_PROTOCOL_TYPE, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
     },
+    credentials::mask,
     types::classic::ClassicGroup,
     types::config::{GroupConfig, Setting},
     types::ids::*,
@@ -37,7 +38,7 @@ pub fn owned(topics: Vec<api::Owned>) -> BTreeSet<Partition> {
 }
 
 pub fn give_up(partitions: Vec<api::GiveUp>) -> BTreeMap<Partition, String> {
-    partitions.into_iter().map(|g| (Partition::new(g.topic, g.partition), g.reason)).collect()
+    partitions.into_iter().map(|g| (Partition::new(g.topic, g.partition), mask(g.reason))).collect()
 }
 
 /// Groups partitions by topic.

@@ -17,6 +17,7 @@ use axum::extract::State;
 use baton_api_types::*;
 use baton_coordinator::{
     command::{self as core, Command, GroupError, KeysChange, KeysCommand, Response},
+    credentials::mask,
     types::{ids::KeyName, names::check_id},
 };
 use baton_node::{GroupRead, ITEM_BYTES, KeySearch, Replicas};
@@ -123,7 +124,7 @@ pub async fn patch<B: Backend>(
     InQuery(PatchKeysQuery { restore: restores, .. }): InQuery<PatchKeysQuery>,
     InBody(b, _claim): InBody<KeysPatch, KEYS_BODY_MAX>,
 ) -> Result<Json<KeysChangeDetails>, ApiError> {
-    let reason = b.reason.unwrap_or_default();
+    let reason = mask(b.reason.unwrap_or_default());
     if b.suspend.is_empty() && !reason.is_empty() {
         return Err(ApiError::invalid_field("reason", "it requires keys in suspend"));
     }

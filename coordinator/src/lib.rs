@@ -64,7 +64,7 @@
 //! estimates the memory that a group takes, and [`budget`] decides whether it may grow.
 //! [`load`] is what a leader remembers of measured load, and [`health`] what it knows about stalled
 //! partitions and crashed members. [`routes`] tells callers which member works on a key or a
-//! partition.
+//! partition. [`credentials`] masks secrets in workers' error texts.
 //!
 //! # Where revocation is confirmed
 //!
@@ -83,6 +83,7 @@ pub mod assign;
 pub mod budget;
 pub mod command;
 pub mod consumer_protocol;
+pub mod credentials;
 pub mod decide;
 pub mod draft;
 pub mod footprint;

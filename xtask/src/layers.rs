@@ -135,7 +135,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
 ];
 
 const COORDINATOR_LAYERS: Layers = &[
-    &["panics", "types"],
+    &["credentials", "panics", "types"],
     &["command", "consumer_protocol", "invariants", "load", "routes", "timer"],
     &["health", "records"],
     &["footprint", "replay"],

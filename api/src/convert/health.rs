@@ -2,13 +2,13 @@
 
 use super::{KeyNames, key_of};
 use baton_api_types as api;
-use baton_coordinator::{command as core, types::keys::Suspension};
+use baton_coordinator::{command as core, credentials::mask, types::keys::Suspension};
 
 pub fn reports(stalled: Vec<api::StallReport>) -> Vec<core::StallReport> {
     let report = |r: api::StallReport| core::StallReport {
         topic: r.topic.into(),
         partitions: r.partitions,
-        error: r.error,
+        error: r.error.map(mask),
     };
     core::StallReport::limit(stalled.into_iter().map(report))
 }

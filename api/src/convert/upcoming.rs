@@ -4,13 +4,15 @@ use super::{KeyNames, key_of};
 use baton_api_types as api;
 use baton_coordinator::{
     command as core,
+    credentials::mask,
     types::{ids::*, upcoming::Readiness},
 };
 use std::collections::BTreeMap;
 
 pub fn reports(prepared: Vec<api::Prepared>) -> BTreeMap<Partition, core::PreparationReport> {
     let report = |x: api::Prepared| {
-        let report = core::PreparationReport { id: AssignmentRevision(x.id), error: x.error };
+        let report =
+            core::PreparationReport { id: AssignmentRevision(x.id), error: x.error.map(mask) };
         (Partition::new(x.topic, x.partition), report)
     };
     prepared.into_iter().map(report).collect()

@@ -19,6 +19,7 @@ use baton_coordinator::{
         JoinedGeneration, Leaver, SyncGroup,
     },
     command::{Command, ConsumerHeartbeat, GroupError, Response},
+    credentials::mask,
     types::{classic::Opaque, state::MemberKind},
 };
 use baton_node::RequestError;
@@ -161,7 +162,7 @@ impl NodeGroups {
                 .map(|m| Leaver {
                     member: caller.member(&m.member_id),
                     instance_id: caller.instance(m.group_instance_id),
-                    reason: m.reason,
+                    reason: m.reason.map(mask),
                 })
                 .collect()
         };
@@ -245,7 +246,7 @@ fn join(caller: &Caller, r: JoinGroupRequest) -> JoinGroup {
         protocols: r.protocols.into_iter().map(|p| (p.name, Opaque::from(p.metadata))).collect(),
         version: caller.version,
         random: caller.new_member_bits(),
-        reason: r.reason,
+        reason: r.reason.map(mask),
         expected: caller.expected_joins,
     }
 }

@@ -9,6 +9,7 @@ mod http_workers;
 mod locks;
 mod long_polls;
 mod principals;
+mod reasons;
 mod streams;
 mod upstream_groups;
 

@@ -8,7 +8,12 @@ const HOSTILE: [&str; 2] = ["a\nFORGED\r\x1b[2J\u{9b}", "it's \u{202e}$(x)\u{202
 
 /// The values that `schema` allows with `text` in one of its free-text fields, each with the name
 /// of the field. Other fields have the value in `base`.
-fn with_text(document: &Value, schema: &Value, base: &Value, text: &str) -> Vec<(String, Value)> {
+pub fn with_text(
+    document: &Value,
+    schema: &Value,
+    base: &Value,
+    text: &str,
+) -> Vec<(String, Value)> {
     let inner = |schema: &Value, base: &Value| with_text(document, schema, base, text);
     if let Some(reference) = schema["$ref"].as_str() {
         return inner(document.pointer(&reference[1..]).unwrap(), base);
