@@ -1,8 +1,12 @@
-//! Refuses changes that a foreign web page asks a browser to send.
+//! Refuses requests that a foreign web page asks a browser to send.
 //!
 //! A browser sends such a request with its client certificate, and from a machine that a node
 //! without tokens trusts. It adds `Origin` to every request that is not a GET, and for HTTPS and
 //! localhost also `Sec-Fetch-Site`. A page can forge neither, and other programs send neither.
+//!
+//! The browser hides the response to a GET from another origin. With DNS rebinding, the page's own
+//! domain resolves to loopback, so the browser takes the node for the page's server. Only `Host`
+//! shows that. A node with tokens needs no such check, because the page has no token.
 
 use crate::{caller::Connection, error::ApiError};
 use axum::{extract::Request, http::Method};
@@ -13,22 +17,26 @@ use std::net::IpAddr;
 pub(crate) fn check(
     request: &Request,
     has_tokens: bool,
-    nodes: impl FnOnce() -> Vec<String>,
+    nodes: impl Fn() -> Vec<String>,
 ) -> Result<(), ApiError> {
-    if matches!(*request.method(), Method::GET | Method::HEAD) {
-        return Ok(());
-    }
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     let (origin, site) = (value(request, "origin"), value(request, "sec-fetch-site"));
-    if origin.is_none() && site.is_none() {
+    // No browser has sent this request. Heartbeats thus pass under any name.
+    if !is_read && origin.is_none() && site.is_none() {
         return Ok(());
     }
-    let (origin, nodes) = (origin.unwrap_or("null"), nodes());
-    let is_own = is_of_node(origin, &nodes)
-        || (has_tokens || !is_rebound(request, &nodes))
-            && match site {
-                Some(site) => matches!(site, "same-origin" | "none"),
-                None => is_same_origin(request, origin),
-            };
+    if !has_tokens {
+        check_host(request, &nodes)?;
+    }
+    if is_read {
+        return Ok(());
+    }
+    let origin = origin.unwrap_or("null");
+    let is_own = is_of_node(origin, &nodes())
+        || match site {
+            Some(site) => matches!(site, "same-origin" | "none"),
+            None => is_same_origin(request, origin),
+        };
     if is_own {
         return Ok(());
     }
@@ -47,16 +55,32 @@ pub(crate) fn is_of_node(origin: &str, nodes: &[String]) -> bool {
     })
 }
 
-/// DNS rebinding: the page's own domain resolves to loopback, so the browser takes the node for the
-/// page's server. A proxy on this machine has another port than the node.
-fn is_rebound(request: &Request, nodes: &[String]) -> bool {
+/// Refuses a client on this machine that uses a name which a stranger could own. The port does not
+/// matter, because a tunnel changes it.
+fn check_host(request: &Request, nodes: impl Fn() -> Vec<String>) -> Result<(), ApiError> {
     let client = request.extensions().get::<Connection>().and_then(|c| c.address);
-    let (host, port) = split(value(request, "host").unwrap_or_default());
-    let is_domain =
-        host.contains('.') && !host.ends_with(".localhost") && host.parse::<IpAddr>().is_err();
-    client.is_some_and(|client| client.ip().to_canonical().is_loopback())
-        && is_domain
-        && nodes.iter().any(|node| split(node).1 == port)
+    let host = split(value(request, "host").unwrap_or_default()).0.to_ascii_lowercase();
+    let is_allowed = !client.is_some_and(|client| client.ip().to_canonical().is_loopback())
+        || matches!(request.uri().path(), "/healthz" | "/readyz")
+        || !is_public_name(&host)
+        || nodes().iter().any(|node| split(node).0.eq_ignore_ascii_case(&host));
+    if is_allowed {
+        return Ok(());
+    }
+    let detail = format!(
+        "a node without API tokens does not answer to the name {host} on loopback, because a web \
+         page could use it. To allow the name, put it in --advertise or set --principals. \
+         Otherwise use localhost or an IP address, also in a proxy's Host header"
+    );
+    Err(ApiError::new(code::FOREIGN_ORIGIN, detail))
+}
+
+/// Whether public DNS can resolve the name.
+fn is_public_name(host: &str) -> bool {
+    host.contains('.')
+        && !host.ends_with(".localhost")
+        && !host.ends_with(".internal")
+        && host.trim_matches(['[', ']']).parse::<IpAddr>().is_err()
 }
 
 /// Whether the browser has sent the request to the page's own server. A proxy may replace `Host`,
@@ -84,15 +108,21 @@ mod tests {
     use super::*;
     use axum::body::Body;
 
-    /// A POST from this machine to a cluster on ports 7600 and 7601.
+    /// A POST from this machine to a cluster of three nodes.
     fn is_allowed(headers: &str, has_tokens: bool) -> bool {
-        let address = Some(([127, 0, 0, 1], 50_000).into());
-        let mut request =
-            Request::post("/").extension(Connection { address, ..Default::default() });
+        passes("POST /", "127.0.0.1", headers, has_tokens)
+    }
+
+    fn passes(line: &str, client: &str, headers: &str, has_tokens: bool) -> bool {
+        let (method, path) = line.split_once(' ').expect("two words");
+        let address = Some((client.parse::<IpAddr>().expect("an address"), 50_000).into());
+        let request = Request::builder().method(method).uri(path);
+        let mut request = request.extension(Connection { address, ..Default::default() });
         for (name, value) in headers.split(" | ").filter_map(|header| header.split_once(": ")) {
             request = request.header(name, value);
         }
-        let nodes = || vec!["127.0.0.1:7600".into(), "127.0.0.1:7601".into()];
+        let nodes =
+            || ["127.0.0.1:7600", "127.0.0.1:7601", "N3.example:7600"].map(String::from).into();
         check(&request.body(Body::empty()).expect("valid"), has_tokens, nodes).is_ok()
     }
 
@@ -127,5 +157,33 @@ mod tests {
         let rebound = "host: a.example:7600 | origin: http://a.example:7600 | \
                        x-requested-with: baton-dashboard";
         assert!(!is_allowed(rebound, false) && is_allowed(rebound, true));
+    }
+
+    #[test]
+    fn a_rebound_name_is_refused_on_any_port() {
+        for host in ["a.example", "a.example:7600", "a.example:8000", "a.internal.example", "a."] {
+            let (plain, page) =
+                (format!("host: {host}"), format!("host: {host} | origin: http://{host}"));
+            for (line, headers) in [("GET /", &plain), ("HEAD /metrics", &plain), ("PUT /", &page)]
+            {
+                for client in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
+                    assert!(!passes(line, client, headers, false), "{line} {headers}");
+                    assert!(passes(line, client, headers, true), "{line} {headers}");
+                }
+                assert!(passes(line, "10.0.0.9", headers, false), "{line} {headers}");
+            }
+            for line in ["GET /healthz", "GET /readyz", "POST /", "PUT /", "DELETE /"] {
+                assert!(passes(line, "127.0.0.1", &plain, false), "{line} {host}");
+            }
+        }
+    }
+
+    #[test]
+    fn names_that_no_stranger_can_own_are_allowed() {
+        let names = "localhost a.localhost laptop 10.0.0.1 [::1] [::ffff:127.0.0.1] \
+                     host.docker.INTERNAL n3.example";
+        for host in names.split(' ').flat_map(|name| [name.into(), format!("{name}:8000")]) {
+            assert!(passes("GET /", "127.0.0.1", &format!("host: {host}"), false), "{host}");
+        }
     }
 }

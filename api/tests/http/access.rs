@@ -263,3 +263,23 @@ async fn no_operation_that_changes_something_serves_a_foreign_page() {
     let own = call_with(at, "POST", "/v1/nodes/1/drain", "origin: http://x\r\n", "").await;
     assert!(own.status < 300, "{}", own.body);
 }
+
+#[tokio::test]
+async fn a_foreign_name_reads_nothing_but_its_workers_keep_their_leases() {
+    let fake = Fake::default().respond(Ok(Response::Heartbeat(heartbeat_view())));
+    let at = start(&fake).await;
+    let send = async |method: &str, path: &str, body: &str| {
+        let head =
+            format!("host: a.example:1\r\nconnection: close\r\ncontent-length: {}", body.len());
+        raw(at, format!("{method} {path} HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes()).await
+    };
+    for (path, methods) in openapi_document()["paths"].as_object().unwrap() {
+        if ["/healthz", "/readyz"].contains(&path.as_str()) {
+            assert_eq!(send("GET", path, "").await.status, 200);
+        } else if methods["get"].is_object() {
+            let refused = send("GET", &path.replace(['{', '}'], ""), "").await;
+            assert!(refused.problem(code::FOREIGN_ORIGIN).detail.contains("--advertise"));
+        }
+    }
+    assert_eq!(send("POST", HEARTBEAT, &heartbeat().to_string()).await.status, 200);
+}

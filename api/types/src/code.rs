@@ -50,9 +50,10 @@ codes! {
         "Permission denied"
         "Use the API token of a principal that has the required role and groups."
     FOREIGN_ORIGIN 403 false
-        "Cross-origin changes are not allowed"
+        "The request may come from a foreign web page"
         "Open the dashboard at a node's address. Behind a proxy, use HTTPS or have the proxy \
-         forward the Host header. Programs must not send the Origin header."
+         forward the Host header. Programs must not send the Origin header. On loopback, a node \
+         without API tokens accepts a domain name only if it is in --advertise."
     NOT_FOUND 404 false
         "The path does not exist"
         "See /openapi.json for the paths."
