@@ -13,12 +13,15 @@ use baton_storage::{
 };
 use serde::{Deserialize, Serialize};
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, DirBuilder, File, OpenOptions},
     io::{
         ErrorKind::{QuotaExceeded, StorageFull},
         Read, Write,
     },
-    os::{fd::AsRawFd, unix::fs::MetadataExt},
+    os::{
+        fd::AsRawFd,
+        unix::fs::{DirBuilderExt, MetadataExt},
+    },
     path::{Path, PathBuf},
 };
 
@@ -136,9 +139,18 @@ fn has_files(dir: &Path) -> bool {
     dir.read_dir().is_ok_and(|mut files| files.next().is_some())
 }
 
+/// Creates a directory that only its owner can enter. An existing directory keeps its mode, and
+/// missing parents get the usual one.
+pub fn create_private(dir: &Path) -> std::io::Result<()> {
+    if let Some(parent) = dir.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
+
 /// Keeps the directory itself, which may be a mount point.
 fn clear(dir: &Path) -> std::io::Result<()> {
-    fs::create_dir_all(dir)?;
+    create_private(dir)?;
     for file in dir.read_dir()? {
         let path = file?.path();
         if path.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
@@ -191,7 +203,7 @@ impl Drop for Lock {
 /// Locks `dir` and creates it if it is missing. `program` appears in the error if another process
 /// holds the lock.
 pub fn lock(dir: &Path, program: &str) -> Result<Lock> {
-    fs::create_dir_all(dir)
+    create_private(dir)
         .with_context(|| format!("cannot create the data directory {}", dir.display()))?;
     let path = dir.join("LOCK");
     let exists = path.exists();
@@ -263,8 +275,9 @@ impl DataDir {
             ),
             None => (NodeFile::create(dir, node_id, wal_segment_bytes, join)?, first_start),
         };
+        // Like the checkpoints, these are private even in a volume that others can enter.
         for d in [&wal, &snapshots] {
-            fs::create_dir_all(d).with_context(|| format!("cannot create {}", d.display()))?;
+            create_private(d).with_context(|| format!("cannot create {}", d.display()))?;
         }
         // Otherwise a power loss could take the new directories with it, and the log in them.
         File::open(dir)

@@ -134,7 +134,8 @@ fn first_content(data: &Path) -> Result<Option<String>> {
 /// Copies the backup into the data directory. Checks the copy, because a pipe can be read only once.
 fn install(input: &mut dyn Read, name: &Path, options: &Options) -> Result<Summary> {
     let Options { data, token_floor, skip_missing_topics, .. } = options;
-    fs::create_dir_all(data).with_context(|| format!("cannot create {}", data.display()))?;
+    crate::data_dir::create_private(data)
+        .with_context(|| format!("cannot create {}", data.display()))?;
     if let Some(content) = first_content(data)? {
         bail!(
             "{} is not empty, it contains {content}; restore a backup only into a new data directory",

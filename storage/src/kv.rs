@@ -4,7 +4,9 @@
 use crate::{disk::free_bytes, replace};
 use std::{
     collections::BTreeMap,
+    fs::DirBuilder,
     io,
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -100,12 +102,14 @@ pub struct SledKv {
     unflushed: Arc<AtomicUsize>,
 }
 impl SledKv {
-    /// Opens the store. It writes to disk only on [`Kv::flush`].
+    /// Opens the store, and creates it if it is missing, private to its owner. It writes to disk
+    /// only on [`Kv::flush`].
     ///
     /// # Errors
     ///
     /// `ResourceBusy` if another process has the store open.
     pub fn open(path: &Path) -> io::Result<Self> {
+        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         let config = sled::Config::new().path(path).flush_every_ms(None).cache_capacity(32 << 20);
         for _ in 0..30 {
             match config.open() {

@@ -4,6 +4,7 @@ mod commands;
 mod dev;
 mod files;
 mod forming;
+mod modes;
 mod passwords;
 mod run;
 mod stress;
