@@ -16,6 +16,7 @@ mod reads;
 mod replicas;
 mod responses;
 mod rights;
+mod shown_topics;
 mod unenforced;
 mod upstream_requests;
 mod waiting;
@@ -47,6 +48,7 @@ use crate::{
 use baton_security::{BoxStream, Claim};
 use std::{
     any::Any,
+    collections::BTreeSet,
     io::{self, ErrorKind},
     net::IpAddr,
     os::fd::RawFd,
@@ -84,6 +86,8 @@ struct Session<'a> {
     opened: Instant,
     authentication: Mutex<Authentication>,
     heartbeats: Arc<Heartbeats>,
+    /// The topics that the upstream has described to this client.
+    shown_topics: Mutex<BTreeSet<String>>,
     /// The socket of a client without TLS.
     socket: Option<RawFd>,
     /// The upstream has closed the connection of this client.
@@ -119,6 +123,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Any>(
         opened: Instant::now(),
         authentication,
         heartbeats: Arc::default(),
+        shown_topics: Mutex::default(),
         socket,
         upstream_has_ended: AtomicBool::new(false),
         ends_with_upstream: AtomicBool::new(broker.is_some()),
@@ -350,13 +355,13 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         let frame = self.read_frame(BUFFERED_FRAME_MAX).await?;
         let (header, body) = RequestHeader::read(&frame, MetadataRequest::FIRST_FLEXIBLE)?;
         let (gateway, version, body) = (self.session.gateway, header.version, body.to_vec());
-        let may_list_all = gateway.config.upstream.credentials.is_none();
+        let answers = self.remembered_topics();
         let upstream = gateway.upstream();
         let brokers = self.session.brokers(header.key, version, &upstream).into_owned();
         let size = metadata::estimate_size(&body, version, &upstream)?;
         let respond = move || {
             let request = metadata::decode_request(&body, version)?;
-            let response = metadata::respond(&request, &upstream, may_list_all)
+            let response = metadata::respond(&request, &upstream, answers.as_ref())
                 .ok_or_else(|| io::Error::other("the upstream is unreachable"))?;
             Ok(encode(&MetadataResponse { brokers, ..response }, version))
         };

@@ -34,6 +34,7 @@ mod topic_names;
 mod unused;
 
 pub use long_polls::Heartbeats;
+pub(crate) use offsets::{failed_fetch, failed_group};
 pub use read_sizes::{RESPONSE_FACTOR, is_read};
 pub use service::NodeGroups;
 pub(crate) use streams::topology_topics;

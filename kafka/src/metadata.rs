@@ -8,12 +8,15 @@ use crate::{
             MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
         },
     },
-    error_codes::{UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION},
-    groups::RESPONSE_FACTOR,
+    error_codes::{LEADER_NOT_AVAILABLE, NONE, UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION},
+    groups::{RESPONSE_FACTOR, topic_key},
     upstream::Upstream,
 };
 use baton_node::{ITEM_BYTES, MEDIUM_READ_MAX};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Whether a client may describe topics: Kafka's error code for each [`topic_key`].
+pub type TopicAnswers = BTreeMap<String, i16>;
 
 /// The estimated size of the response, for the node's read budget.
 pub fn estimate_size(body: &[u8], version: i16, upstream: &Upstream) -> Result<usize, DecodeError> {
@@ -48,11 +51,11 @@ fn known_topics<'a>(
 }
 
 /// The response from the last answer of the upstream. `None` if there is no answer, or if the client
-/// asks for all topics and may not see all of them.
+/// asks for all topics and may not see all of them. Without `answers`, it may see every topic.
 pub fn respond(
     request: &MetadataRequest,
     upstream: &Upstream,
-    may_list_all: bool,
+    answers: Option<&TopicAnswers>,
 ) -> Option<MetadataResponse> {
     let known = &upstream.metadata;
     if known.brokers.is_empty() {
@@ -63,9 +66,9 @@ pub fn respond(
         return None;
     }
     let topics = match &request.topics {
-        None if may_list_all => known.topics.clone(),
+        None if answers.is_none() => known.topics.clone(),
         None => return None,
-        Some(_) => describe_named(request, upstream),
+        Some(_) => describe_named(request, upstream, answers),
     };
     Some(MetadataResponse {
         brokers: upstream.advertised.clone(),
@@ -76,8 +79,13 @@ pub fn respond(
     })
 }
 
-/// One entry for each distinct topic in the request.
-fn describe_named(request: &MetadataRequest, upstream: &Upstream) -> Vec<MetadataResponseTopic> {
+/// One entry for each distinct topic in the request. A topic without an answer gets the same
+/// retriable error whether it exists or not.
+fn describe_named(
+    request: &MetadataRequest,
+    upstream: &Upstream,
+    answers: Option<&TopicAnswers>,
+) -> Vec<MetadataResponseTopic> {
     let known = Vec::from_iter(known_topics(request, upstream));
     let by_id: BTreeMap<_, _> = known.iter().map(|t| (t.topic_id, *t)).collect();
     let by_name: BTreeMap<_, _> = known.iter().map(|t| (&t.name, *t)).collect();
@@ -86,11 +94,19 @@ fn describe_named(request: &MetadataRequest, upstream: &Upstream) -> Vec<Metadat
             0 => (by_name.get(&asked.name), UNKNOWN_TOPIC_OR_PARTITION),
             id => (by_id.get(&id), UNKNOWN_TOPIC_ID),
         };
-        found.copied().cloned().unwrap_or_else(|| MetadataResponseTopic {
-            error_code,
-            name: asked.name.clone(),
-            topic_id: asked.topic_id,
-            ..Default::default()
+        let name = found.map_or(&asked.name, |t| &t.name).clone().unwrap_or_default();
+        let id = found.map_or(asked.topic_id, |t| t.topic_id);
+        let answer = answers.map_or(NONE, |answers| {
+            let answer = answers.get(&name).or_else(|| answers.get(&topic_key(id, &name)));
+            answer.copied().unwrap_or(LEADER_NOT_AVAILABLE)
+        });
+        found.filter(|_| answer == NONE).copied().cloned().unwrap_or_else(|| {
+            MetadataResponseTopic {
+                error_code: if answer == NONE { error_code } else { answer },
+                name: asked.name.clone(),
+                topic_id: asked.topic_id,
+                ..Default::default()
+            }
         })
     };
     let mut seen = BTreeSet::new();

@@ -9,6 +9,7 @@ mod names;
 mod rights;
 mod streams;
 mod tokens;
+mod unconfirmed;
 mod upstream_security;
 mod versions;
 

@@ -1,6 +1,12 @@
 //! What a client may not see in the responses of Baton. The upstream would leave it out too.
+//!
+//! A read whose topics the upstream cannot confirm gets a retriable error. Leaving such a topic out
+//! would tell the client that it has no offsets.
 
-use super::{Requests, rights::Right};
+use super::{
+    Requests,
+    rights::{Right, UNCONFIRMED},
+};
 use crate::{
     codec::{
         Message, RequestHeader, api, encode,
@@ -13,16 +19,33 @@ use crate::{
             StreamsGroupDescribeResponseDescribedGroup as StreamsGroup,
         },
     },
-    error_codes::TOPIC_AUTHORIZATION_FAILED,
+    error_codes::{NONE, TOPIC_AUTHORIZATION_FAILED},
     find_coordinator::GROUP,
     frames::ConnectionError,
-    groups::{Denied, topic_key},
+    groups::{Denied, failed_fetch, failed_group, topic_key},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::io::AsyncRead;
 
 /// The bit of DESCRIBE in the authorized operations of the cluster.
 const DESCRIBE_BIT: i32 = 1 << 8;
+
+/// Topics by [`topic_key`] that a client does not get to see, each with
+/// TOPIC_AUTHORIZATION_FAILED or [`UNCONFIRMED`].
+struct Hidden(BTreeMap<String, i16>);
+
+impl Hidden {
+    fn is_refused(&self, topic: &str) -> bool {
+        self.0.get(topic).is_some_and(|code| *code != UNCONFIRMED)
+    }
+
+    fn is_unconfirmed(&self, topic: &str) -> bool {
+        self.0.get(topic) == Some(&UNCONFIRMED)
+    }
+}
+
+const REFUSED_TEXT: &str = "the client may not describe a topic of the group";
+const UNCONFIRMED_TEXT: &str = "Kafka cannot confirm the client's ACLs at the moment: retry";
 
 impl<R: AsyncRead + Unpin> Requests<'_, R> {
     /// Removes groups and topics that the client may not describe from a response.
@@ -43,12 +66,16 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
                 let used = described.groups.iter().flat_map($topics).cloned().collect();
                 let hidden = self.hidden_topics(used).await?;
                 for group in &mut described.groups {
-                    if $topics(group).any(|topic| hidden.contains(topic)) {
-                        group.group_id = std::mem::take(group).group_id;
-                        group.error_code = TOPIC_AUTHORIZATION_FAILED;
-                        let message = "the client may not describe a topic of the group";
-                        group.error_message = Some(message.into());
-                    }
+                    let (code, message) = if $topics(group).any(|t| hidden.is_refused(t)) {
+                        (TOPIC_AUTHORIZATION_FAILED, REFUSED_TEXT)
+                    } else if $topics(group).any(|t| hidden.is_unconfirmed(t)) {
+                        (UNCONFIRMED, UNCONFIRMED_TEXT)
+                    } else {
+                        continue;
+                    };
+                    group.group_id = std::mem::take(group).group_id;
+                    group.error_code = code;
+                    group.error_message = Some(message.into());
                 }
                 Ok(encode(&described, version))
             }};
@@ -119,16 +146,13 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         Ok(operations != i32::MIN && operations & DESCRIBE_BIT != 0)
     }
 
-    /// Topics by [`topic_key`] that the client may not describe.
-    async fn hidden_topics(
-        &mut self,
-        topics: BTreeSet<String>,
-    ) -> Result<BTreeSet<String>, ConnectionError> {
+    async fn hidden_topics(&mut self, topics: BTreeSet<String>) -> Result<Hidden, ConnectionError> {
         let needed = topics.into_iter().map(|topic| (Right::DescribeTopic, topic)).collect();
-        Ok(self.refused(needed).await?.into_keys().map(|(_, topic)| topic).collect())
+        let refused = self.refused(needed).await?.into_iter();
+        Ok(Hidden(refused.map(|((_, topic), code)| (topic, code)).collect()))
     }
 
-    /// Topics that the client has named get an error, others are left out.
+    /// Refused topics that the client has named get an error, and the others are left out.
     async fn hide_offsets(
         &mut self,
         version: i16,
@@ -140,21 +164,31 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         let grouped = grouped.map(|t| topic_key(t.topic_id, &t.name));
         let topics = offsets.topics.iter().map(|t| t.name.clone()).chain(grouped).collect();
         let hidden = self.hidden_topics(topics).await?;
-        if hidden.is_empty() {
+        if hidden.0.is_empty() {
             return Ok(response);
         }
         let request = OffsetFetchRequest::decode(request, version)?;
-        if request.topics.is_none() {
-            offsets.topics.retain(|t| !hidden.contains(&t.name));
+        if offsets.error_code == NONE
+            && offsets.topics.iter().any(|t| hidden.is_unconfirmed(&t.name))
+        {
+            let asked = request.topics.unwrap_or_default();
+            return Ok(encode(&failed_fetch(version, asked, UNCONFIRMED), version));
         }
-        for t in offsets.topics.iter_mut().filter(|t| hidden.contains(&t.name)) {
+        if request.topics.is_none() {
+            offsets.topics.retain(|t| !hidden.is_refused(&t.name));
+        }
+        for t in offsets.topics.iter_mut().filter(|t| hidden.is_refused(&t.name)) {
             for p in &mut t.partitions {
                 (p.committed_offset, p.error_code) = (-1, TOPIC_AUTHORIZATION_FAILED);
                 (p.committed_leader_epoch, p.metadata) = (-1, Some(String::new()));
             }
         }
         for (group, asked) in offsets.groups.iter_mut().zip(&request.groups) {
-            let is_hidden = |id, name: &str| hidden.contains(&topic_key(id, name));
+            let mut keys = group.topics.iter().map(|t| topic_key(t.topic_id, &t.name));
+            if group.error_code == NONE && keys.any(|key| hidden.is_unconfirmed(&key)) {
+                *group = failed_group(version, asked.clone(), UNCONFIRMED);
+            }
+            let is_hidden = |id, name: &str| hidden.is_refused(&topic_key(id, name));
             if asked.topics.is_none() {
                 group.topics.retain(|t| !is_hidden(t.topic_id, &t.name));
             }
@@ -177,13 +211,19 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         let topics = described.groups.iter().flat_map(|g| &g.topics);
         let hidden = self.hidden_topics(topics.map(|t| t.topic_name.clone()).collect()).await?;
         for group in &mut described.groups {
-            group.topics.retain(|t| !hidden.contains(&t.topic_name));
+            group.topics.retain(|t| !hidden.is_refused(&t.topic_name));
+            if group.topics.iter().any(|t| hidden.is_unconfirmed(&t.topic_name)) {
+                group.topics.clear();
+                group.error_code = UNCONFIRMED;
+                group.error_message = Some(UNCONFIRMED_TEXT.into());
+            }
         }
         Ok(encode(&described, version))
     }
 
     /// A regular expression matches all topics, but Java clients fail if they are assigned one that
     /// they may not describe. No member reads these partitions, as if the topic did not match.
+    /// Unconfirmed topics stay, so that members keep their partitions.
     async fn hide_assigned(
         &mut self,
         version: i16,
@@ -193,10 +233,10 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         let Some(assignment) = &mut heartbeat.assignment else { return Ok(response) };
         let topics = assignment.topic_partitions.iter().map(|t| topic_key(t.topic_id, ""));
         let hidden = self.hidden_topics(topics.collect()).await?;
-        if hidden.is_empty() {
+        if hidden.0.is_empty() {
             return Ok(response);
         }
-        assignment.topic_partitions.retain(|t| !hidden.contains(&topic_key(t.topic_id, "")));
+        assignment.topic_partitions.retain(|t| !hidden.is_refused(&topic_key(t.topic_id, "")));
         Ok(encode(&heartbeat, version))
     }
 }

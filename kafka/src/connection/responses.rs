@@ -93,12 +93,7 @@ pub async fn respond<W: AsyncWrite + Unpin>(
                     ready = with_length(|out| out.extend_from_slice(&frame));
                     continue;
                 }
-                let known = session.gateway.upstream();
-                let brokers = session.brokers(key, version, &known);
-                pass_response((key, version), &brokers, from, &mut client).await?;
-                if matches!(key, api::CREATE_TOPICS | api::DELETE_TOPICS | api::CREATE_PARTITIONS) {
-                    session.gateway.topics_changed.notify_one();
-                }
+                session.pass_on(key, version, from, &mut client).await?;
             }
         }
     }
@@ -127,6 +122,26 @@ async fn end_of(upstream: &mut Option<FrameReader<ReadHalf<BoxStream>>>) {
 }
 
 impl Session<'_> {
+    /// Passes the upstream's next response to the client.
+    async fn pass_on(
+        &self,
+        key: i16,
+        version: i16,
+        from: &mut FrameReader<ReadHalf<BoxStream>>,
+        client: &mut (impl AsyncWrite + Unpin),
+    ) -> Result<(), ConnectionError> {
+        if key == api::METADATA {
+            self.note_shown_topics(version, from).await?;
+        }
+        let known = self.gateway.upstream();
+        let brokers = self.brokers(key, version, &known);
+        pass_response((key, version), &brokers, from, client).await?;
+        if matches!(key, api::CREATE_TOPICS | api::DELETE_TOPICS | api::CREATE_PARTITIONS) {
+            self.gateway.topics_changed.notify_one();
+        }
+        Ok(())
+    }
+
     fn watch_authentication(
         &self,
         key: i16,

@@ -34,6 +34,9 @@ const READ_BIT: i32 = 1 << 3;
 /// How long an answer of the upstream is used.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
+/// The retriable error for a right on a topic that the upstream cannot confirm now.
+pub const UNCONFIRMED: i16 = COORDINATOR_LOAD_IN_PROGRESS;
+
 /// An operation on a group, a transactional id or a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
@@ -217,6 +220,8 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         }
         for ((right, name), code) in refused {
             match right {
+                // Only heartbeats need this right. They pass, so that members keep their partitions.
+                Right::DescribeTopic if code == UNCONFIRMED => continue,
                 Right::ReadTopic | Right::DescribeTopic => denied.topics.insert(name, code),
                 _ => denied.names.insert(name, code),
             };
@@ -247,8 +252,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         self.ask_for_rights(&asked).await?;
         for needed in asked {
             let unknown = match needed.0 {
-                Right::ReadTopic => COORDINATOR_LOAD_IN_PROGRESS,
-                Right::DescribeTopic => 0,
+                Right::ReadTopic | Right::DescribeTopic => UNCONFIRMED,
                 _ => GROUP_AUTHORIZATION_FAILED,
             };
             let code = self.rights.get(&needed).map_or(unknown, |r| r.1);

@@ -224,10 +224,7 @@ impl NodeGroups {
         let asked = request.topics.clone().unwrap_or_default();
         match self.fetch(caller, Fetch { request, member: None, epoch: -1 }).await {
             Ok(topics) => OffsetFetchResponse { topics, ..Default::default() },
-            Err(error_code) => {
-                let topics = failed_topics(caller.version, asked, error_code);
-                OffsetFetchResponse { topics, error_code, ..Default::default() }
-            }
+            Err(error_code) => failed_fetch(caller.version, asked, error_code),
         }
     }
 
@@ -283,17 +280,35 @@ fn group_response(
     group: OffsetFetchRequestGroup,
     fetched: Result<Vec<OffsetFetchResponseTopics>, i16>,
 ) -> OffsetFetchResponseGroup {
-    let OffsetFetchRequestGroup { group_id, topics: asked, .. } = group;
     match fetched {
-        Ok(topics) => OffsetFetchResponseGroup { group_id, topics, error_code: NONE },
-        Err(error_code) => {
-            let asked = asked.unwrap_or_default();
-            let named = asked.iter().map(|t| named_topic(t.name.clone(), t)).collect();
-            let failed = failed_topics(version, named, error_code).into_iter().zip(&asked);
-            let topics = failed.map(|(topic, asked)| grouped_topic(asked.topic_id, topic));
-            OffsetFetchResponseGroup { group_id, topics: topics.collect(), error_code }
+        Ok(topics) => {
+            OffsetFetchResponseGroup { group_id: group.group_id, topics, error_code: NONE }
         }
+        Err(error_code) => failed_group(version, group, error_code),
     }
+}
+
+/// The response to a failed request for one group, up to version 7.
+pub fn failed_fetch(
+    version: i16,
+    asked: Vec<OffsetFetchRequestTopic>,
+    error_code: i16,
+) -> OffsetFetchResponse {
+    let topics = failed_topics(version, asked, error_code);
+    OffsetFetchResponse { topics, error_code, ..Default::default() }
+}
+
+/// The same for one of the groups in a later version.
+pub fn failed_group(
+    version: i16,
+    group: OffsetFetchRequestGroup,
+    error_code: i16,
+) -> OffsetFetchResponseGroup {
+    let asked = group.topics.unwrap_or_default();
+    let named = asked.iter().map(|t| named_topic(t.name.clone(), t)).collect();
+    let failed = failed_topics(version, named, error_code).into_iter().zip(&asked);
+    let topics = failed.map(|(topic, asked)| grouped_topic(asked.topic_id, topic));
+    OffsetFetchResponseGroup { group_id: group.group_id, topics: topics.collect(), error_code }
 }
 
 fn named_topic(name: String, topic: &OffsetFetchRequestTopics) -> OffsetFetchRequestTopic {
