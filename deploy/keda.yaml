@@ -1,6 +1,18 @@
 # Scales the Deployment `billing` by the measured load of the group `billing`. Requires KEDA 2 and
-# the `load` assignor. Change both names, Baton's namespace (`default`) and per_member:
+# the `load` assignor. Change both names, Baton's namespace (`default`) and per_member. The file
+# `token` contains an API token with the `read` role:
+#   kubectl create secret generic baton-keda --from-literal=token="$(cat token)"
 #   kubectl apply -f deploy/keda.yaml
+# Baton's certificate must be valid for the host in the URL. KEDA's operator trusts a private CA if
+# its certificate is mounted in /custom/ca.
+apiVersion: keda.sh/v1alpha1
+kind: TriggerAuthentication
+metadata:
+  name: baton
+spec:
+  secretTargetRef:
+    - {parameter: token, name: baton-keda, key: token}
+---
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -17,6 +29,8 @@ spec:
       metricType: AverageValue
       metadata:
         # KEDA runs in another namespace. per_member is in the group's unit, here 0.6 cores.
-        url: http://baton.default.svc:7600/v1/groups/billing/load?per_member=0.6
+        url: https://baton.default.svc:7600/v1/groups/billing/load?per_member=0.6
         valueLocation: members_needed
         targetValue: "1"
+        authMode: bearer
+      authenticationRef: {name: baton}

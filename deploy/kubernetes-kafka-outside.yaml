@@ -1,12 +1,8 @@
 # Exposes the Kafka port of kubernetes-kafka.yaml outside the cluster. Most cloud providers give a
-# load balancer a public address, so this one selects only pods that require authentication. Your
-# Kafka cluster must have SASL enabled, and Baton needs an account there (docs/kafka/connect.md).
+# load balancer a public address, so this one selects only pods that require authentication.
 #
-# 1. kubectl create secret generic baton-upstream --from-file=user=upstream-user
-# 2. kubectl patch statefulset baton --patch-file deploy/kubernetes-kafka-login.yaml
-#    deploy/rollout.sh
-# 3. kubectl apply -f deploy/kubernetes-kafka-outside.yaml
-# 4. Point *.kafka.example.com and kafka.example.com at the service's external address.
+# 1. kubectl apply -f deploy/kubernetes-kafka-outside.yaml
+# 2. Point *.kafka.example.com and kafka.example.com at the service's external address.
 #
 # Clients connect to kafka.example.com:9092 with SASL_SSL.
 apiVersion: v1

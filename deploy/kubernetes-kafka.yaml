@@ -1,6 +1,7 @@
 # Lets the nodes in kubernetes.yaml serve Kafka clients, on one port inside the cluster. The TLS host
-# name selects the broker (docs/kafka/addresses.md). Every pod can reach the port without a password.
-# kubernetes-kafka-outside.yaml adds authentication and exposes the port.
+# name selects the broker (docs/kafka/addresses.md). Clients must log in, so your Kafka cluster must
+# have SASL enabled, and Baton needs an account there (docs/kafka/connect.md).
+# kubernetes-kafka-outside.yaml exposes the port.
 #
 # 1. Below, set the address of your Kafka cluster, replace kafka.example.com with your domain, and
 #    replace "default" in default.svc.cluster.local with your namespace. Each Kafka broker needs a
@@ -9,10 +10,15 @@
 #      baton certificate ca
 #      baton certificate node '*.kafka.example.com' kafka.example.com '*.default.svc.cluster.local'
 #      kubectl create secret tls baton-kafka --cert any.kafka.example.com.pem --key any.kafka.example.com.key
-# 3. kubectl apply -f deploy/kubernetes-kafka.yaml -f deploy/kubernetes.yaml
+# 3. Store Baton's account, a file with the line MECHANISM:name:password:
+#      kubectl create secret generic baton-upstream --from-file=user=upstream-user
+# 4. Leave the groups of Kafka clients to Kafka's ACLs, and update the Secret as for an API token
+#    (docs/operations/kubernetes.md#add-or-revoke-an-api-token):
+#      echo '* admin * kafka' >> principals
+# 5. kubectl apply -f deploy/kubernetes-kafka.yaml -f deploy/kubernetes.yaml
 #    If the nodes are already running: kubectl rollout restart statefulset baton && deploy/rollout.sh
 #
-# Clients connect to baton-kafka.default.svc.cluster.local:9092.
+# Clients connect to baton-kafka.default.svc.cluster.local:9092 with SASL_SSL.
 apiVersion: v1
 kind: ConfigMap
 metadata:

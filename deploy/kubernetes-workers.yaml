@@ -31,11 +31,10 @@ spec:
           command: [baton, run, --keys, billing, --stop-scope, command, --]
           args: [sh, -c, 'while echo "working on $BATON_KEY"; do sleep 5; done']
           env:
-            # From another namespace: baton.NAMESPACE.svc:7600
-            - {name: BATON_SERVERS, value: "baton:7600"}
-            # With TLS and API tokens, put https:// before the address, and uncomment these lines.
-            # - {name: BATON_CA, value: /etc/baton/ca.pem}
-            # - {name: BATON_TOKEN_FILE, value: /etc/baton/token}
+            # From another namespace: https://baton.NAMESPACE.svc:7600
+            - {name: BATON_SERVERS, value: "https://baton:7600"}
+            - {name: BATON_CA, value: /etc/baton/ca.pem}
+            - {name: BATON_TOKEN_FILE, value: /etc/baton/token}
           # A release that cannot reach Baton never becomes ready, so it replaces no working pod.
           startupProbe:
             exec: {command: [baton, keys, list, billing]}
@@ -57,4 +56,4 @@ spec:
             - {name: baton, mountPath: /etc/baton, readOnly: true}
       volumes:
         - name: baton
-          secret: {secretName: billing-baton, optional: true}
+          secret: {secretName: billing-baton}

@@ -1,8 +1,11 @@
-# Three Baton nodes, each on its own machine. The image is not published: load it on those machines,
-# or push it to your registry and set its name below. Create the secret first:
-#   (umask 077; head -c 32 /dev/urandom | od -An -tx1 | tr -d ' \n' > secret)
-#   kubectl create secret generic baton-cluster --from-file=secret
-#   kubectl apply -f deploy/kubernetes.yaml
+# Three Baton nodes, each on its own machine, that require TLS and API tokens. "Install" in
+# docs/operations/kubernetes.md creates the Secrets baton-cluster and baton-tls, which they need.
+# The image is not published: load it on those machines, or push it to your registry and set its
+# name below.
+#
+# Do not apply this file to a cluster that runs without TLS, because switching is a planned stop.
+# To upgrade such a cluster, change only the image in the file that you installed it from.
+#
 # Pods do not restart automatically. After any change, reapply the file and run:
 #   kubectl rollout restart statefulset baton && deploy/rollout.sh
 # Requires Kubernetes 1.27 or later. kubernetes-kafka.yaml adds a port for Kafka clients.
@@ -78,7 +81,8 @@ spec:
     matchLabels: {app.kubernetes.io/name: baton}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: baton}
+      # kubernetes-kafka-outside.yaml exposes only pods with the second label.
+      labels: {app.kubernetes.io/name: baton, baton-kafka-login: required}
     spec:
       # A node exits within 10 s after BATON_STOP_DELAY_MS.
       terminationGracePeriodSeconds: 20
@@ -123,17 +127,23 @@ spec:
             # Services still send requests to a pod for a moment after its SIGTERM.
             - {name: BATON_STOP_DELAY_MS, value: "5000"}
             - {name: BATON_SECRET_FILE, value: /etc/baton/secret}
-            # Only on a trusted network. Otherwise add kubernetes-tls.yaml.
-            - {name: BATON_INSECURE, value: "true"}
+            - {name: BATON_TLS_CERT, value: /etc/baton-tls/baton.pem}
+            - {name: BATON_TLS_KEY, value: /etc/baton-tls/baton.key}
+            - {name: BATON_TLS_CA, value: /etc/baton-tls/ca.pem}
+            - {name: BATON_PRINCIPALS, value: /etc/baton-tls/principals}
+            # For commands that you run with `kubectl exec`.
+            - {name: BATON_CA, value: /etc/baton-tls/ca.pem}
+            # Kafka clients must log in. A node with a Kafka port does not start without this file.
+            - {name: BATON_UPSTREAM_USER, value: /etc/baton-upstream/user}
             - {name: BATON_LOG_FORMAT, value: json}
           ports:
             - {name: http, containerPort: 7600}
             - {name: peer, containerPort: 7700}
             - {name: kafka, containerPort: 9092}
           # /healthz does not depend on other nodes, so a lost quorum restarts nothing.
-          startupProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 1, failureThreshold: 60}
-          livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, timeoutSeconds: 3, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 2}
+          startupProbe: {httpGet: {path: /healthz, port: http, scheme: HTTPS}, periodSeconds: 1, failureThreshold: 60}
+          livenessProbe: {httpGet: {path: /healthz, port: http, scheme: HTTPS}, periodSeconds: 10, timeoutSeconds: 3, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: http, scheme: HTTPS}, periodSeconds: 2, timeoutSeconds: 2}
           resources:
             requests: {cpu: 100m, memory: 256Mi}
             # The state budget is an eighth of this limit.
@@ -145,15 +155,21 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/baton}
             - {name: cluster, mountPath: /etc/baton, readOnly: true}
+            - {name: tls, mountPath: /etc/baton-tls, readOnly: true}
             - {name: nodes, mountPath: /etc/baton-nodes, readOnly: true}
             - {name: kafka, mountPath: /etc/baton-kafka, readOnly: true}
+            - {name: upstream, mountPath: /etc/baton-upstream, readOnly: true}
       volumes:
         - name: cluster
           secret: {secretName: baton-cluster, defaultMode: 0440}
+        - name: tls
+          secret: {secretName: baton-tls, defaultMode: 0440}
         - name: nodes
           configMap: {name: baton-nodes}
         - name: kafka
           secret: {secretName: baton-kafka, defaultMode: 0440, optional: true}
+        - name: upstream
+          secret: {secretName: baton-upstream, defaultMode: 0440, optional: true}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

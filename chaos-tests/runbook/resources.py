@@ -140,7 +140,8 @@ def lost_volume(operator: Operator) -> None:
         assert "node 4 has replaced node 3" in printed, printed
 
     operator.instead_of("kubectl delete pvc/data-baton-3 pod/baton-3", recreate_pod)
-    command = "kubectl exec baton-1 -- baton node replace 3 baton-3.baton-nodes:7700"
+    operator.take("kubectl exec -i baton-1 -- \\")
+    command = "baton node replace 3 baton-3.baton-nodes:7700 --token-file /dev/stdin < alice.token"
     operator.instead_of(command, replace)
     # The entries of the other pods still name node 3.
     cluster.nodes[0].end()

@@ -26,31 +26,36 @@ NODES, WORKERS = "deploy/kubernetes.yaml", "deploy/kubernetes-workers.yaml"
 WORKER_IMAGE = "baton-soak-worker:1"
 WORKER_PODS = "pods -l app.kubernetes.io/name=billing"
 KEYS = ["acme", "globex", "initech"]
-BATON = "kubectl exec baton-1 -- baton"
 UIDS = "{.items[*].metadata.uid}"
 # The longest stalls in seconds. After an outage that the manual announces, work only has to resume.
 UNDISTURBED, HAND_OVER, OUTAGE = 2.0, 5.0, math.inf
 
 
-def blocks(heading: str, page: str = "kubernetes.md") -> list[str]:
-    text = (ROOT / "docs/operations" / page).read_text()
+def read(path: str, commit: str | None = None) -> str:
+    """A file of the checkout, or of an earlier commit."""
+    if commit is None:
+        return (ROOT / path).read_text()
+    return subprocess.check_output(["git", "show", f"{commit}:{path}"], cwd=ROOT, text=True)
+
+
+def blocks(heading: str, page: str = "kubernetes.md", commit: str | None = None) -> list[str]:
+    text = read(f"docs/operations/{page}", commit)
     section = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return re.findall(r"```\w+\n(.*?)```", section, re.S)
 
 
-[INSTALL] = blocks("Install")
-_, RUN_WORKERS = blocks("Run workers")
+CREATE_TLS, _ = blocks("Install")
 [CHANGE] = blocks("Change settings or upgrade")
-REQUIRE_TLS, ADD_TOKEN, GIVE_TOKEN = blocks("Require TLS and API tokens")
+[ADD_TOKEN] = blocks("Add or revoke an API token")
+[REQUIRE_TLS] = blocks("Require TLS and API tokens")
 FOURTH_ENTRY, ADD_NODE, REMOVE_NODE = blocks("Add or remove a node")
 [BACK_UP] = blocks("Back up")
 STOP, SALVAGE, *RESTORE = blocks("Restore")
 NEW_ENTRY, REPLACE_NODE = blocks("A volume is lost on Kubernetes", "runbook.md")
 
 
-def with_token(script: str, name: str = "alice") -> str:
-    passed = rf"exec -i \1 --token-file /dev/stdin < {name}.token"
-    return re.sub(r"exec (baton-1 .*)", passed, script)
+def baton(command: str, name: str = "alice") -> str:
+    return f"kubectl exec -i baton-1 -- baton {command} --token-file /dev/stdin < {name}.token"
 
 
 def write_nodes(ns: Namespace, manifest: str) -> None:
@@ -67,22 +72,30 @@ def start_witness(ns: Namespace, name: str, *args: str, **variables: str) -> Non
     spec = deployment["spec"]["template"]["spec"]
     env = [{"name": variable, "value": value} for variable, value in variables.items()]
     spec["containers"][0].update(command=["witness"], args=args, env=env, startupProbe=None)
+    del spec["volumes"], spec["containers"][0]["volumeMounts"]
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
     ns.run(f"kubectl create -f - <<< {shlex.quote(json.dumps(pod))}")
     ns.run(f"kubectl wait --for=condition=Ready pod/{name} --timeout=3m")
 
 
-@contextmanager
-def install(ns: Namespace, manifest: str) -> Iterator[Journal]:
-    write_nodes(ns, manifest)
-    ns.run(INSTALL)
+def write_workers(ns: Namespace, manifest: str) -> None:
+    (ns.folder / WORKERS).write_text(manifest)
     ns.edit(WORKERS, "image: .*", f"image: {WORKER_IMAGE}")
-    start_witness(ns, "journal")
+    if not ns.succeeds("kubectl get pod journal 2>&1"):
+        start_witness(ns, "journal")
     ns.edit(WORKERS, "args: .*", f"args: [witness, {ns.get('pod journal', '{.status.podIP}')}]")
+
+
+@contextmanager
+def install(ns: Namespace, commit: str | None = None) -> Iterator[Journal]:
+    """Uses the manifests and the manual of `commit`."""
+    write_nodes(ns, read(NODES, commit))
+    ns.run("".join(blocks("Install", commit=commit)))
+    write_workers(ns, read(WORKERS, commit))
     with (ns.folder / "journal").open("w+") as file, ns.running("kubectl logs -f journal >journal"):
         journal = Journal(file, KEYS)
         with step("install, and run workers", journal, HAND_OVER):
-            ns.run(RUN_WORKERS)
+            ns.run(blocks("Run workers", commit=commit)[-1])
         yield journal
 
 
@@ -97,7 +110,7 @@ def step(name: str, journal: Journal, limit: float) -> Iterator[None]:
 
 def release_with_a_wrong_address(ns: Namespace) -> None:
     working = set(ns.get(WORKER_PODS, UIDS).split())
-    ns.run("kubectl set env deployment billing BATON_SERVERS=127.0.0.1:1")
+    ns.run("kubectl set env deployment billing BATON_SERVERS=https://127.0.0.1:1")
     assert not ns.succeeds("kubectl rollout status deployment billing --timeout=20s 2>&1")
     assert working < set(ns.get(WORKER_PODS, UIDS).split()), "a working pod was replaced"
     ns.run("kubectl rollout undo deployment billing; kubectl rollout status deployment billing")
@@ -125,7 +138,7 @@ def change_a_setting_after_a_typo(ns: Namespace) -> None:
     assert ns.get("pod baton-2 baton-3", UIDS) == others, "a second node was restarted"
     ns.edit(NODES, "nmae", "name")
     ns.run(CHANGE)
-    assert "renamed" in ns.run(f"{BATON} cluster")
+    assert "renamed" in ns.run(baton("cluster"))
 
 
 def replace_a_node(ns: Namespace) -> None:
@@ -138,25 +151,27 @@ def replace_a_node(ns: Namespace) -> None:
 
 
 def restore_a_backup(ns: Namespace) -> None:
-    for script in [BACK_UP, f"{BATON} keys add later lost", STOP, *RESTORE]:
+    for script in [BACK_UP, baton("keys add later lost"), STOP, *RESTORE]:
         ns.run(script)
-    wait_until("the restore", lambda: ns.succeeds(f"{BATON} health"))
-    assert "later" not in ns.run(f"{BATON} group list")
+    wait_until("the restore", lambda: ns.succeeds(baton("health")))
+    assert "later" not in ns.run(baton("group list"))
 
 
-def require_tls_and_tokens(ns: Namespace) -> None:
-    ns.run(REQUIRE_TLS + ADD_TOKEN)
-    ns.edit(WORKERS, '"baton:7600"', f'"https://baton.{ns.name}.svc:7600"')
-    ns.edit(WORKERS, "# - ", "- ")
-    ns.run(GIVE_TOKEN)
-    assert not ns.succeeds(f"{BATON} keys list billing 2>&1"), "no token is required"
-    for name in ["baton", "baton.NAMESPACE", "baton.NAMESPACE.svc.cluster.local"]:
-        ns.run(with_token(f"{BATON} keys list billing --servers https://{name}:7600", "billing"))
+def refuse_strangers(ns: Namespace) -> None:
+    def refusal(script: str) -> str:
+        return ns.run(f"! {script} 2>&1")
+
+    assert "neither a token" in refusal("kubectl exec baton-1 -- baton keys list billing")
+    plain = "kubectl exec journal -- baton keys list billing --servers http://baton:7600"
+    assert "https://" in refusal(plain)
+    assert "limited to groups" in refusal(baton("keys list payroll", "billing"))
+    for domain in ["", ".NAMESPACE", ".NAMESPACE.svc", ".NAMESPACE.svc.cluster.local"]:
+        ns.run(baton(f"keys list billing --servers https://baton{domain}:7600", "billing"))
 
 
 def add_and_revoke_a_token(ns: Namespace) -> None:
-    request = with_token(f"{BATON} cluster 2>&1", "guest")
-    create, update = ADD_TOKEN.replace("billing", "guest").split("\n", 1)
+    request = baton("cluster 2>&1", "guest")
+    create, update = ADD_TOKEN.split("\n", 1)
     began = time.monotonic()
     ns.run(f"{create}\n{update}")
     wait_until("the token is accepted", lambda: ns.succeeds(request))
@@ -166,48 +181,48 @@ def add_and_revoke_a_token(ns: Namespace) -> None:
 
 
 def add_and_remove_a_node(ns: Namespace) -> None:
-    health = with_token(f"{BATON} health")
+    health = baton("health")
     with ns.undoing_edits(NODES):
         ns.edit(NODES, "replicas: 3", "replicas: 4")
         ns.edit(NODES, "\ndata:\n", f"\ndata:\n{FOURTH_ENTRY}")
-        ns.run(with_token(ADD_NODE))
+        ns.run(ADD_NODE)
     wait_until("four nodes", lambda: ns.succeeds(f"{health} | grep '4 of 4'"))
-    ns.run(with_token(REMOVE_NODE))
+    ns.run(REMOVE_NODE)
     wait_until("three nodes", lambda: ns.succeeds(f"{health} | grep '3 of 3'"))
 
 
 def restore_a_surviving_volume(ns: Namespace) -> None:
-    for script in ["rm FILE", with_token(f"{BATON} keys add later kept"), STOP, SALVAGE, *RESTORE]:
+    for script in ["rm FILE", baton("keys add later kept"), STOP, SALVAGE, *RESTORE]:
         ns.run(script)
-    listed = with_token(f"{BATON} keys list later")
+    listed = baton("keys list later")
     wait_until("the newest key", lambda: ns.succeeds(f"{listed} | grep kept"))
 
 
 def expose_kafka_only_with_a_login(ns: Namespace) -> None:
-    """Creates no load balancer, and restarts no pod."""
-    files = "-f deploy/kubernetes-kafka.yaml -f deploy/kubernetes-kafka-outside.yaml"
-    objects = json.loads(ns.run(f"kubectl apply --dry-run=server -o json {files}"))["items"]
-    [public] = [o["spec"] for o in objects if o.get("spec", {}).get("type") == "LoadBalancer"]
-
-    def login() -> tuple[bool, bool]:
-        template = ns.get("statefulset baton", "{.spec.template}")
-        labels = json.loads(template)["metadata"]["labels"]
-        return public["selector"].items() <= labels.items(), "BATON_UPSTREAM_USER" in template
-
-    assert login() == (False, False), "pods without a login are exposed"
-    ns.run("kubectl patch statefulset baton --patch-file deploy/kubernetes-kafka-login.yaml")
-    ns.run(f"kubectl apply -f {NODES}")
-    assert login() == (True, True), "the login is lost when the manifest is applied again"
+    """Creates no load balancer, and restarts only one pod."""
+    outside = "kubectl apply --dry-run=server -o json -f deploy/kubernetes-kafka-outside.yaml"
+    selector = json.loads(ns.run(outside))["spec"]["selector"]
+    assert selector.items() <= json.loads(ns.get("pod baton-1", "{.metadata.labels}")).items()
+    ns.run(
+        """baton certificate node '*.kafka.example.com' kafka.example.com
+        kubectl create secret tls baton-kafka --cert any.kafka.*.pem --key any.kafka.*.key
+        kubectl apply -f deploy/kubernetes-kafka.yaml
+        kubectl delete pod baton-3"""
+    )
+    said = "kubectl logs baton-3 2>&1 | grep /etc/baton-upstream/user"
+    wait_until("the node refuses to start without Baton's account", lambda: ns.succeeds(said))
+    ns.run("kubectl delete -f deploy/kubernetes-kafka.yaml; kubectl delete pod baton-3")
+    ns.run("deploy/rollout.sh")
 
 
 PROCEDURES: list[tuple[Callable[[Namespace], None], float]] = [
+    (refuse_strangers, UNDISTURBED),
     (release_with_a_wrong_address, UNDISTURBED),
     (stop_a_worker_without_a_signal_handler, UNDISTURBED),
     (roll_out_and_scale_workers, HAND_OVER),
     (change_a_setting_after_a_typo, UNDISTURBED),
     (replace_a_node, UNDISTURBED),
     (restore_a_backup, OUTAGE),
-    (require_tls_and_tokens, OUTAGE),
     (add_and_revoke_a_token, UNDISTURBED),
     (add_and_remove_a_node, UNDISTURBED),
     (restore_a_surviving_volume, OUTAGE),
@@ -215,13 +230,37 @@ PROCEDURES: list[tuple[Callable[[Namespace], None], float]] = [
 ]
 
 
+def image_of(manifest: str) -> str:
+    return str(re.findall(r"image: (\S+)", manifest)[0])
+
+
 def change_version(ns: Namespace, manifest: str, binary: str) -> None:
+    """Takes only the image from the manifest."""
     volumes, version = ns.get("pvc", UIDS), ns.run(f"{binary} --version")
-    write_nodes(ns, manifest)
+    ns.edit(NODES, "image: .*", f"image: {image_of(manifest)}")
     ns.run(CHANGE)
     assert ns.get("pvc", UIDS) == volumes, "the volumes were replaced"
     for number in (1, 2, 3):
         assert ns.run(f"kubectl exec baton-{number} -- baton --version") == version
+
+
+def apply_the_new_manifest_too_early(ns: Namespace) -> None:
+    others = ns.get("pod baton-2 baton-3", UIDS)
+    with ns.undoing_edits(NODES):
+        write_nodes(ns, read(NODES))
+        with ns.running(f"exec > rollout.log\n{CHANGE}"):
+            said = "grep -s 'baton-1 is in ContainerCreating' rollout.log"
+            wait_until("rollout.sh names the pod", lambda: ns.succeeds(said))
+    assert ns.get("pod baton-2 baton-3", UIDS) == others, "a second node was restarted"
+    ns.run(CHANGE)
+
+
+def require_tls_and_tokens(ns: Namespace) -> None:
+    write_nodes(ns, read(NODES))
+    write_workers(ns, read(WORKERS))
+    ns.run(CREATE_TLS + REQUIRE_TLS)
+    assert "BATON_INSECURE" not in ns.get("pod baton-1", "{.spec}")
+    refuse_strangers(ns)
 
 
 def expect(fault: type[AssertionError], journal: Journal, limit: float) -> None:
@@ -244,7 +283,7 @@ def provoke_faults(ns: Namespace, journal: Journal) -> None:
 
 def load_images(command: str, servers: list[tuple[Path, str, str]], folder: Path) -> None:
     images = [
-        prepare_server(source, re.findall(r"image: (\S+)", manifest)[0], folder / binary)
+        prepare_server(source, image_of(manifest), folder / binary)
         for source, manifest, binary in servers
     ]
     programs = {name: folder / name for name in ("baton", "witness")}
@@ -265,24 +304,25 @@ def main(folder: Path) -> None:
     parser.add_argument("--only", choices=["procedures", "upgrade"])
     args = parser.parse_args()
     config = read_kubeconfig(args.kubeconfig)
-    new = (ROOT / NODES).read_text()
-    old = subprocess.check_output(
-        ["git", "show", f"{args.old_commit}:{NODES}"], cwd=ROOT, text=True
-    )
+    new, old = read(NODES), read(NODES, args.old_commit)
     load_images(args.load, [(args.image, new, "baton"), (args.old_image, old, "baton-old")], folder)
     if args.only != "upgrade":
-        with Namespace(config, folder) as ns, install(ns, new) as journal:
+        with Namespace(config, folder) as ns, install(ns) as journal:
             for procedure, limit in PROCEDURES:
                 with step(procedure.__name__.replace("_", " "), journal, limit):
                     procedure(ns)
     if args.only != "procedures":
-        with Namespace(config, folder) as ns, install(ns, old) as journal:
+        with Namespace(config, folder) as ns, install(ns, args.old_commit) as journal:
+            with step("apply the new manifest too early, and undo that", journal, UNDISTURBED):
+                apply_the_new_manifest_too_early(ns)
             with step(f"upgrade from {args.old_commit}, and roll back", journal, UNDISTURBED):
                 change_version(ns, new, "baton")
                 change_version(ns, old, "baton-old")
             with step("upgrade, and switch to the new format", journal, UNDISTURBED):
                 change_version(ns, new, "baton")
-                ns.run(f"{BATON} upgrade finish")
+                ns.run("kubectl exec baton-1 -- baton upgrade finish")
+            with step("require TLS and API tokens", journal, OUTAGE):
+                require_tls_and_tokens(ns)
             provoke_faults(ns, journal)
 
 
