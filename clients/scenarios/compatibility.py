@@ -1,6 +1,7 @@
-"""Runs the unchanged tests of each release since 0.8.0 with today's libraries and server.
+"""Runs the tests of each release since 0.8.0 with today's libraries and server.
 
-Only the tests in differences.txt may fail. `cargo xtask soak compatibility` starts this script.
+The tests are unchanged, except for the edits in upgrade_steps.py. Only those in differences.txt
+may fail. `cargo xtask soak compatibility` starts this script.
 """
 
 import argparse
@@ -17,6 +18,7 @@ from xml.etree import ElementTree
 
 from libraries import run
 from testkit import ROOT, WITH_PARENT, baton_path
+from upgrade_steps import apply_upgrade_steps
 
 # The commit of each released version, oldest first.
 COMMITS = dict(re.findall(r"^(\d\S*) (\w+)$", (ROOT / "xtask/releases.txt").read_text(), re.M))
@@ -58,6 +60,7 @@ def check_out(release: str) -> Path:
     for name in filter(LIBRARY.match, run("git", "ls-files", cwd=tree).splitlines()):
         (tree / name).unlink()
     copy_today(tree, LIBRARY.match)
+    apply_upgrade_steps(release, tree)
     node = Path("clients/typescript")
     (tree / node / "node_modules").symlink_to(ROOT / node / "node_modules")
     shutil.copytree(ROOT / node / "dist", tree / node / "dist")
