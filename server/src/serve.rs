@@ -77,7 +77,6 @@ pub fn run(options: Options) -> Result<ExitCode> {
         cached_log_bytes: profile.memory / 16,
         ..RaftConfig::default()
     };
-    let (directory, segment_bytes) = (data.node.directory_id()?, data.node.wal_segment_bytes);
     let config = NodeConfig {
         limits: limits(&options),
         state_budget: state_budget(profile.memory),
@@ -94,9 +93,9 @@ pub fn run(options: Options) -> Result<ExitCode> {
         new_cluster_wait_ms: options.new_cluster_wait_ms,
         shards: options.shards as u16,
         raft,
-        directory,
+        directory: data.node.directory_id()?,
         cluster: data.node.cluster_id()?,
-        segment_bytes,
+        segment_bytes: data.node.wal_segment_bytes,
         new_node_options: options.new_node_options,
         ..NodeConfig::default()
     };
