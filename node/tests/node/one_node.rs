@@ -191,10 +191,15 @@ async fn groups_are_listed_by_id() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn single_node_leads_all_shards() {
     let (mut w, node) = start_one(|_| {}).await;
-    let status = node.cluster();
+    // A ready node may still be preparing to serve a shard.
+    let status = eventually_async("the node serves every shard", async || {
+        let status = node.cluster();
+        let is_served = status.shards.iter().all(|s| s.serving && s.leader == Some(1));
+        if is_served { Ok(status) } else { Err(status.shards) }
+    })
+    .await;
     for s in &status.shards {
-        assert!(s.serving && s.leader == Some(1) && s.voters == [1] && s.stopped.is_none());
-        assert!(s.applied <= s.last_log, "{s:?}");
+        assert!(s.voters == [1] && s.stopped.is_none() && s.applied <= s.last_log, "{s:?}");
     }
     assert_eq!((status.node, status.meta.leader, status.nodes.len()), (1, Some(1), 1));
     assert!(status.nodes[0].alive && !status.nodes[0].draining);
