@@ -68,12 +68,12 @@ def one_survivor(operator: Operator) -> None:
 
 
 def start_until_exit(node: Node) -> str:
-    """Starts a node that has to exit. Returns the last line of its log."""
+    """Starts a node that has to exit. Returns its final message, which log lines can follow."""
     node.start()
     process = node.process
     assert process is not None
     wait_until(f"node {node.number} exits", lambda: process.poll() is not None)
-    return node.log.read_text().splitlines()[-1]
+    return node.log.read_text().rpartition("\nbaton: ")[2].partition("\n")[0]
 
 
 def refused_directory(operator: Operator) -> None:
