@@ -47,7 +47,8 @@ impl Entry {
 impl Help {
     pub fn of(command: &[&str]) -> Result<Help> {
         let print = |option: &str| -> Result<String> {
-            let out = output(baton(command).arg(option));
+            // The launcher sets this variable, and the help would show its value as the default.
+            let out = output(baton(command).arg(option).env_remove("BATON_NEW_CLUSTER_WAIT_MS"));
             ensure!(out.status.success(), "baton {command:?} {option} failed");
             Ok(String::from_utf8(out.stdout)?)
         };
