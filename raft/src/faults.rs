@@ -31,7 +31,7 @@ pub struct HostFaults {
     since: (i128, i128),
     /// Difference between the wall clock and the true time, in µs.
     pub wall_us: i64,
-    /// How long the monotonic clock has stood still in checkpoints, in ns.
+    /// The time that the monotonic clock has skipped during checkpoints, in ns.
     skipped_ns: u64,
     /// Late timers: how many of 1,000, and the maximum delay in ms.
     pub late: (u32, u64),

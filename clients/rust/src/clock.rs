@@ -1,8 +1,8 @@
 //! The clock for leases, in nanoseconds. It never jumps and continues while the machine sleeps. On Unix
 //! it is the same for all processes of a machine. Simulations replace it.
 //!
-//! It stands still while a container is checkpointed, but the wall clock does not. So the wall
-//! clock's forward jumps count against leases too (`safety.md` 9).
+//! This clock stops while a container is checkpointed, but the wall clock keeps running. So the
+//! wall clock's forward jumps count against leases too (`safety.md` 9).
 
 #[cfg(not(madsim))]
 mod wall;

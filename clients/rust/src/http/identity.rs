@@ -107,8 +107,8 @@ impl HttpClient {
         self
     }
 
-    /// Goes on without a successful survey, with this cluster or else the first that responds. Only
-    /// for a client that reports what it finds, and changes nothing.
+    /// Skips the survey and uses the given cluster, or else the first cluster that responds. This is
+    /// safe only for a client that makes no changes.
     pub fn assume_cluster(&self, id: Option<&str>) {
         self.end_survey(id.and_then(parse_hex128));
     }
