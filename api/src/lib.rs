@@ -10,46 +10,31 @@
 //! | connections and shutdown | `serve`, `stopping`, `flush_on_write` |
 //! | access control | `access`, `caller`, `revocation`, `origin`, `identity` |
 //! | parsing requests | `extract`, `json`, `limits`, `ticket_header` |
-//! | handlers for workers and routers | `member`, `offsets`, `keys`, `key_routes` |
-//! | handlers for groups and topics | `groups`, `history`, `lag`, `load`, `topics`, `tickets` |
-//! | handlers for the cluster | `ops`, `nodes`, `upgrade`, `backup`, `events`, `dashboard` |
+//! | the handlers, one file for each resource | `handlers/` |
 //! | calling the node | `backend`, `node`, `group_request`, `metadata` |
 //! | building responses | `convert`, `error`, `page`, `line`, `reader`, `payload` |
-//! | metrics | `metrics`, `requests`, `readings` |
+//! | metrics | `requests`, `readings` |
 //!
 //! Every error is a problem document. The response headers `x-baton-leader` and `x-baton-cluster`
 //! name the leader and the cluster, if they are known.
 mod access;
 pub mod backend;
-mod backup;
 mod caller;
 mod convert;
-mod dashboard;
 mod error;
-mod events;
 mod extract;
 #[cfg(madsim)]
 mod flush_on_write;
 mod group_request;
-mod groups;
-mod history;
+mod handlers;
 mod identity;
 mod json;
-mod key_routes;
-mod keys;
-mod lag;
 mod limits;
 mod line;
-mod load;
-mod member;
 mod metadata;
-mod metrics;
 mod node;
-mod nodes;
-mod offsets;
 mod openapi;
 mod operations;
-mod ops;
 mod origin;
 mod outdated;
 mod page;
@@ -62,14 +47,11 @@ mod routes;
 mod serve;
 mod stopping;
 mod ticket_header;
-mod tickets;
-mod topics;
-mod upgrade;
 
 pub use backend::{Backend, BackendError, Event, GroupItem, GroupList};
-pub use backup::{metadata_records, shard_records};
 pub use baton_api_types::META_REVISION_HEADER;
 pub use error::problem_of;
+pub use handlers::backup::{metadata_records, shard_records};
 pub use limits::{BODY_MAX, HEADERS_MAX, LARGE_BODY_MAX, PAGE_MAX, TIMEOUT_MS, TIMEOUT_MS_MAX};
 pub use openapi::document as openapi_document;
 pub use readings::{Readings, TakeReadings};

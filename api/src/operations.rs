@@ -5,7 +5,7 @@ mod cluster;
 mod groups;
 mod keys;
 
-use crate::{backend::Backend, extract::InQuery, ops::Document};
+use crate::{backend::Backend, extract::InQuery, handlers::ops::Document};
 use axum::{
     extract::Request,
     http::Method,

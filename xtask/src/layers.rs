@@ -132,6 +132,7 @@ const MODULES: &[(&str, &[&str], Layers)] = &[
     ("clients/rust", &[], CLIENT_LAYERS),
     ("cli", &[], CLI_LAYERS),
     ("api", &[], API_LAYERS),
+    ("api", &["handlers"], HANDLER_LAYERS),
 ];
 
 const COORDINATOR_LAYERS: Layers = &[
@@ -278,30 +279,31 @@ const API_LAYERS: Layers = &[
     &["ticket_header"],
     &["caller", "convert", "identity", "json", "metadata", "outdated", "page", "payload"],
     &["extract", "group_request", "origin", "reader", "revocation"],
-    // The handlers.
-    &[
-        "backup",
-        "dashboard",
-        "events",
-        "groups",
-        "history",
-        "key_routes",
-        "keys",
-        "lag",
-        "load",
-        "member",
-        "metrics",
-        "nodes",
-        "offsets",
-        "ops",
-        "tickets",
-        "topics",
-        "upgrade",
-    ],
+    &["handlers"],
     &["operations"],
     &["access", "openapi", "requests"],
     &["routes", "serve"],
 ];
+
+const HANDLER_LAYERS: Layers = &[&[
+    "backup",
+    "dashboard",
+    "events",
+    "groups",
+    "history",
+    "key_routes",
+    "keys",
+    "lag",
+    "load",
+    "member",
+    "metrics",
+    "nodes",
+    "offsets",
+    "ops",
+    "tickets",
+    "topics",
+    "upgrade",
+]];
 
 /// Fails on a dependency between crates, or between the modules of a crate, that the tables do not
 /// allow.

@@ -4,7 +4,10 @@ use super::{
     Content::{Empty, Events, Json, JsonLines, Text},
     Operation, PAGE, PREFIX, Type, optional,
 };
-use crate::{backend::Backend, backup, events, lag, metrics, nodes, ops, tickets, topics, upgrade};
+use crate::{
+    backend::Backend,
+    handlers::{backup, events, lag, metrics, nodes, ops, tickets, topics, upgrade},
+};
 use axum::{Extension, routing::on};
 use baton_security::Role::{Admin, Read};
 

@@ -4,7 +4,10 @@ use super::{
     Content::{Empty, Json},
     MIN_META_REVISION, Operation, PAGE, PREFIX, Type, optional,
 };
-use crate::{backend::Backend, groups, history, lag, load, member, offsets, tickets};
+use crate::{
+    backend::Backend,
+    handlers::{groups, history, lag, load, member, offsets, tickets},
+};
 use axum::routing::on;
 use baton_security::Role::{Admin, Member, Read};
 

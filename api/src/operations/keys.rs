@@ -1,7 +1,10 @@
 //! The operations for the keys and the routes of a group.
 
 use super::{Content::Json, Operation, PAGE, PREFIX, Parameter, Type, optional};
-use crate::{backend::Backend, key_routes, keys};
+use crate::{
+    backend::Backend,
+    handlers::{key_routes, keys},
+};
 use axum::routing::on;
 use baton_security::Role::{Member, Read};
 
