@@ -17,7 +17,7 @@ use baton_storage::{Batches, Kv, KvOp, Pair, Visitor};
 use openraft::AsyncRuntime;
 use serde::{Deserialize, Serialize};
 
-use crate::api::GroupNo;
+use crate::ids::GroupNo;
 use crate::runtime::Rt;
 use crate::types::{LogId, StoredMembership, decode, encode};
 use checksum::PairChecksum;

@@ -14,9 +14,9 @@ use baton_storage::{Kv, KvLocation};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::api::GroupNo;
 use crate::checkpoint::{CheckpointReader, GroupCheckpoint, Ident};
 use crate::failure::NodeFailure;
+use crate::ids::GroupNo;
 use crate::state_machine::StateMachineAdapter;
 
 /// The longest pause after a slow checkpoint, which may have waited for hours on a full disk.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::api::NodeId;
+use crate::ids::NodeId;
 
 /// A delivery is stuck if no part has arrived for this long. After the last part, the follower
 /// needs this time to store the entry.

@@ -16,12 +16,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::api::NodeId;
 use crate::deliveries::Deliveries;
-use crate::group::GroupHandle;
-use crate::log_retention::VoterDisks;
+use crate::ids::NodeId;
 use crate::quorum::QuorumContact;
 use crate::snapshot::InstalledCopies;
+use crate::voter_disks::VoterDisks;
 
 /// Elections that a node starts after one contact. A node that is disconnected for longer relies on
 /// the timer of openraft.
@@ -44,7 +43,7 @@ pub struct LeaderContact {
     pub deliveries: Deliveries,
     pub copies: InstalledCopies,
     /// When this node first had everything that its leader had.
-    caught_up: OnceLock<Instant>,
+    pub caught_up: OnceLock<Instant>,
 }
 #[derive(Default)]
 struct LastContact {
@@ -157,29 +156,6 @@ impl LeaderContact {
 
     fn last(&self) -> std::sync::MutexGuard<'_, LastContact> {
         self.last.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-    }
-}
-
-impl GroupHandle {
-    /// Notes that this node has caught up with its leader at least once since it started.
-    pub fn note_caught_up(&self) {
-        self.leader_contact().caught_up.get_or_init(Instant::now);
-    }
-
-    /// Time since [`note_caught_up`](GroupHandle::note_caught_up).
-    pub fn caught_up_for(&self) -> Option<Duration> {
-        self.leader_contact().caught_up.get().map(Instant::elapsed)
-    }
-}
-
-/// Starts elections when they are due, until `groups` returns `None`.
-pub async fn run(groups: impl Fn() -> Option<Vec<GroupHandle>>, longest: Duration) {
-    while let Some(groups) = groups() {
-        let mut pause = longest;
-        for group in groups {
-            pause = pause.min(group.start_election_if_due().await);
-        }
-        tokio::time::sleep(pause).await;
     }
 }
 

@@ -13,14 +13,17 @@ use openraft::errors::{ClientWriteError, Fatal};
 use openraft::impls::ProgressResponder;
 use tokio::time::Instant;
 
-use crate::api::{CommitNotice, GroupNo, GroupStatus, NodeId, ProposeError};
+use crate::api::{GroupStatus, ProposeError};
 use crate::election::{ElectionContext, LeaderContact};
+use crate::ids::{GroupNo, NodeId};
 use crate::log_store::GroupLogStore;
 use crate::runtime::Executor;
-use crate::types::{Payload, Raft, TypeConfig};
+use crate::state_machine::Raft;
+use crate::types::{CommitNotice, Payload, TypeConfig};
 
 mod changes;
 mod compaction;
+mod disks;
 mod members;
 
 use changes::ChangeWatch;
@@ -299,6 +302,16 @@ impl GroupHandle {
     /// Shared with the network code, which records every contact with the leader.
     pub(crate) fn leader_contact(&self) -> Arc<LeaderContact> {
         self.shared.leader_contact.clone()
+    }
+
+    /// Notes that this node has caught up with its leader at least once since it started.
+    pub fn note_caught_up(&self) {
+        self.leader_contact().caught_up.get_or_init(Instant::now);
+    }
+
+    /// Time since [`note_caught_up`](GroupHandle::note_caught_up).
+    pub fn caught_up_for(&self) -> Option<Duration> {
+        self.leader_contact().caught_up.get().map(Instant::elapsed)
     }
 
     /// Starts an election if the leader is silent and it is this node's turn. Returns the time

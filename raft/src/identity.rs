@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use crate::api::NodeId;
+use crate::ids::NodeId;
 
 /// What a node states about itself in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

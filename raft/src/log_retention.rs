@@ -3,123 +3,20 @@
 //!
 //! openraft requests snapshots by the number of entries only. Entries differ in size, and an idle
 //! group would keep the oldest log segments forever. All entries are in memory too.
-//!
-//! Replicas have the same data, so their disks fill together. When no quorum has space, no leader
-//! could append entries. Then every node keeps its role, and heartbeats and reads continue.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::api::{GroupNo, NodeId, RaftConfig};
+use crate::config::RaftConfig;
 use crate::failure::NodeFailure;
 use crate::group::GroupHandle;
+use crate::ids::GroupNo;
 use crate::log_writer::LogHealth;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Interval while a requested snapshot is pending.
 const SNAPSHOT_PENDING_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The disks of the voters of a group.
-#[derive(Default)]
-pub struct VoterDisks {
-    own: OnceLock<Arc<LogHealth>>,
-    /// The peers that answer, and whether their disk is full. `None` until somebody reports it.
-    peers: Mutex<Option<BTreeMap<NodeId, bool>>>,
-    no_quorum_has_space: AtomicBool,
-}
-
-/// Whether a quorum of the voters answers, but too many of its disks are full. `disks` says for each
-/// node that answers whether its disk is full.
-fn no_quorum_has_space(voters: &[NodeId], disks: &BTreeMap<NodeId, bool>) -> bool {
-    let answering = voters.iter().filter_map(|voter| disks.get(voter));
-    let with_space = answering.clone().filter(|is_full| !**is_full);
-    let quorum = voters.len() / 2 + 1;
-    answering.count() >= quorum && with_space.count() < quorum
-}
-
-impl VoterDisks {
-    /// Returns whether no quorum has space.
-    fn update(&self, node: NodeId, voters: &[NodeId]) -> bool {
-        let mut disks = self.peers().clone().unwrap_or_default();
-        disks.insert(node, self.own.get().is_some_and(|own| own.has_full_disk()));
-        let lacks_space = no_quorum_has_space(voters, &disks);
-        self.no_quorum_has_space.store(lacks_space, Ordering::Release);
-        lacks_space
-    }
-
-    // The map is consistent after every statement, so a panic elsewhere does not corrupt it.
-    fn peers(&self) -> MutexGuard<'_, Option<BTreeMap<NodeId, bool>>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The disks of the voters, for the node that runs the group.
-impl GroupHandle {
-    fn node(&self) -> NodeId {
-        *self.raft().node_id()
-    }
-
-    /// Reports the peers that answer, and whether their disk is full.
-    pub fn report_peer_disks(&self, peers: BTreeMap<NodeId, bool>) {
-        let contact = self.leader_contact();
-        *contact.disks.peers() = Some(peers);
-        contact.disks.update(self.node(), &self.status().voters);
-        if let Some(own) = contact.disks.own.get().filter(|own| own.has_full_disk()) {
-            own.changed.notify_one();
-        }
-    }
-
-    /// Whether the disk of this node is full.
-    pub fn has_full_disk(&self) -> bool {
-        self.leader_contact().disks.own.get().is_some_and(|own| own.has_full_disk())
-    }
-
-    /// Whether a quorum answers, but too many of its disks are full for new entries.
-    pub fn no_quorum_has_space(&self) -> bool {
-        self.leader_contact().disks.no_quorum_has_space.load(Ordering::Acquire)
-    }
-
-    /// Names the full disks among the voters, and says what to do.
-    pub fn describe_full_disks(&self) -> String {
-        let (contact, node) = (self.leader_contact(), self.node());
-        let peers = contact.disks.peers().clone().unwrap_or_default();
-        let mut full: BTreeSet<NodeId> =
-            peers.into_iter().filter(|(_, is_full)| *is_full).map(|(node, _)| node).collect();
-        let voters = self.voters();
-        full.retain(|node| voters.contains(node));
-        let own = self.disk_space().filter(|_| self.has_full_disk()).map(|(disk, ..)| disk);
-        if own.is_some() {
-            full.insert(node);
-        }
-        describe(&full, own.map(|disk| (node, disk)))
-    }
-
-    /// The directory of the log of this node, the free bytes there, and the free bytes below which
-    /// the disk may soon be full. `None` while the node starts.
-    pub fn disk_space(&self) -> Option<(String, u64, u64)> {
-        let contact = self.leader_contact();
-        let disk = &contact.disks.own.get()?.disk;
-        Some((disk.location(), disk.free_bytes(), disk.wanted_bytes()))
-    }
-}
-
-/// `own` is the node that says it, with the directory of its log, if its disk is full.
-fn describe(full: &BTreeSet<NodeId>, own: Option<(NodeId, String)>) -> String {
-    let nodes: Vec<String> = full.iter().map(NodeId::to_string).collect();
-    let subject = match &nodes[..] {
-        [] => return "a disk was full a moment ago: retry".into(),
-        [node] => format!("the disk of node {node} is full"),
-        nodes => format!("the disks of nodes {} are full", nodes.join(", ")),
-    };
-    let place = match own {
-        Some((_, disk)) if nodes.len() == 1 => format!(" ({disk})"),
-        Some((node, disk)) => format!(" (on node {node}: {disk})"),
-        None => String::new(),
-    };
-    format!("{subject}{place}: free some space there, and changes resume automatically")
-}
 
 /// Runs until `groups` returns `None`.
 pub async fn run(
@@ -190,34 +87,5 @@ mod tests {
         assert_eq!(limit(39), (vec![1, 2], true));
         assert_eq!(limit(99), (vec![2], false));
         assert_eq!(limit(100), (vec![], false));
-    }
-
-    #[test]
-    fn space_is_lacking_only_if_a_quorum_answers_and_too_many_of_its_disks_are_full() {
-        let lacks_space = |voters: &[NodeId], disks: &[(NodeId, bool)]| {
-            no_quorum_has_space(voters, &disks.iter().copied().collect())
-        };
-        let three = [1, 2, 3];
-        assert!(!lacks_space(&three, &[(1, false), (2, false), (3, true)]));
-        // With a second full disk, or a silent peer, the third node alone could write nothing.
-        assert!(lacks_space(&three, &[(1, true), (2, false), (3, true)]));
-        assert!(lacks_space(&three, &[(1, true), (2, false)]));
-        assert!(lacks_space(&[1], &[(1, true)]));
-        // Without a quorum, the disks are not the reason.
-        assert!(!lacks_space(&three, &[(1, false)]) && !lacks_space(&three, &[(1, true)]));
-        // Node 4 has space, but no vote.
-        assert!(lacks_space(&three, &[(1, true), (2, true), (3, false), (4, false)]));
-        assert!(!lacks_space(&[], &[(1, true)]));
-    }
-
-    #[test]
-    fn message_names_the_nodes_and_the_directory() {
-        let own = || Some((2, "/data/wal".to_string()));
-        assert!(describe(&[2].into(), own()).starts_with("the disk of node 2 is full (/data/wal)"));
-        let all = describe(&[1, 2, 3].into(), own());
-        assert!(
-            all.starts_with("the disks of nodes 1, 2, 3 are full (on node 2: /data/wal): free")
-        );
-        assert!(describe(&[3].into(), None).starts_with("the disk of node 3 is full: free"));
     }
 }

@@ -18,29 +18,19 @@ use baton_storage::wal::{GroupLog, WalRecord};
 use futures_util::FutureExt;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
-use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 use crate::api::RaftStartError;
 use crate::election::LeaderContact;
+use crate::log_slots::{
+    Removal, SLOT_COMMITTED, SLOT_INSTALL, SLOT_PURGED, SLOT_USED, SLOT_VOTE, read_slot,
+};
 use crate::log_writer::{Admission, LogWriter, WriteCallback, stopped};
-use crate::restore_guard::DurablePosition;
 use crate::types::{Entry, LogId, TypeConfig, Vote, decode, encode};
 
 mod evidence;
 mod removal;
 mod repair;
-
-pub use removal::Removal;
-
-pub const SLOT_VOTE: u8 = 1;
-const SLOT_COMMITTED: u8 = 2;
-const SLOT_PURGED: u8 = 3;
-/// The snapshot of a leader that is about to be installed.
-const SLOT_INSTALL: u8 = 4;
-/// Marks a log as used, although no group has any data yet.
-const SLOT_USED: u8 = 5;
-const SLOT_REMOVAL: u8 = 6;
 
 /// A message to a follower contains no further entry after this many bytes.
 const MESSAGE_BYTES: usize = 1 << 20;
@@ -60,23 +50,6 @@ pub async fn mark_used(writer: &LogWriter) -> io::Result<()> {
         WriteCallback::Reply(tx),
     )?;
     rx.await.map_err(|_| stopped())?
-}
-
-/// Derives the durable position of a group from its last index and metadata values.
-pub fn durable_position(last: u64, meta: &BTreeMap<u8, Vec<u8>>) -> io::Result<DurablePosition> {
-    let vote: Option<Vote> = read_slot(meta, SLOT_VOTE)?;
-    let committed: Option<LogId> = read_slot(meta, SLOT_COMMITTED)?;
-    let offset = Removal::of(meta)?.map_or(0, |r| r.offset);
-    Ok(DurablePosition {
-        term: vote.map_or(0, |v| v.leader_id.term),
-        last,
-        last_committed: last.min(committed.map_or(0, |c| c.index + 1 + offset)),
-    })
-}
-
-/// Reads a metadata value. An empty value was deleted.
-fn read_slot<T: DeserializeOwned>(meta: &BTreeMap<u8, Vec<u8>>, slot: u8) -> io::Result<Option<T>> {
-    meta.get(&slot).filter(|body| !body.is_empty()).map(|body| decode(body)).transpose()
 }
 
 #[derive(Default)]

@@ -18,11 +18,10 @@ use baton_storage::wal::{Wal, WalRecord};
 use openraft::storage::IOFlushed;
 use tokio::sync::{Notify, oneshot};
 
-use crate::api::GroupNo;
 use crate::failure::NodeFailure;
 use crate::histogram::Histogram;
-use crate::log_store::durable_position;
-use crate::restore_guard::DurablePosition;
+use crate::ids::GroupNo;
+use crate::log_slots::{DurablePosition, durable_position};
 use crate::timings::Timings;
 use crate::types::TypeConfig;
 

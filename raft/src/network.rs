@@ -18,16 +18,20 @@ use openraft::raft::{
 use openraft::{BasicNode, OptionalSend};
 use tokio::time::Instant;
 
-use crate::api::{GroupNo, NodeId, PeerError};
+use crate::api::PeerError;
 use crate::election::LeaderContact;
+use crate::ids::{GroupNo, NodeId};
+use crate::message_kinds::{
+    APPEND, LOST_ENTRY, MESSAGE_END, MESSAGE_PART, PRE_VOTE, PROBE_PART, TRANSFER, VOTE,
+};
 use crate::peer::{Delivery, Peers};
-use crate::snapshot::StoredSnapshot;
-use crate::types::{LogId, Snapshot, TypeConfig, Vote, decode, encode};
+use crate::snapshot::{Snapshot, StoredSnapshot};
+use crate::types::{LogId, TypeConfig, Vote, decode, encode};
 
 mod copy;
 mod incoming;
 mod notices;
-mod parts;
+pub mod parts;
 mod receive;
 mod replica;
 pub mod wire;
@@ -36,28 +40,6 @@ use parts::{Content, MAX_WHOLE};
 pub use receive::{handle, refuse};
 pub use replica::Replica;
 use wire::AppendResponse;
-
-const APPEND: u8 = 0;
-const VOTE: u8 = 1;
-const PRE_VOTE: u8 = 2;
-// Kind 3 was a whole snapshot, and must not be reused.
-pub const TRANSFER: u8 = 4;
-/// Opaque call of the node crate, not a Raft message.
-pub const FORWARD: u8 = 5;
-/// Durable positions of the sender, for its restore guard.
-pub const POSITIONS: u8 = 6;
-/// A part of a large message, and the request to handle the complete one.
-const MESSAGE_PART: u8 = 7;
-const MESSAGE_END: u8 = 8;
-/// The same for a snapshot, which the receiver keeps in a file.
-const SNAPSHOT_PART: u8 = 9;
-const SNAPSHOT_END: u8 = 10;
-/// The receiver lacks an entry that it has acknowledged.
-const LOST_ENTRY: u8 = 11;
-/// Asks whether the receiver's log excludes the sender's last committed entries.
-const COMPARE_LOG: u8 = 12;
-/// A part that only tests the link, and that the receiver discards.
-const PROBE_PART: u8 = 13;
 
 /// openraft's own timeouts suit only a fast network and disk, but it accepts later replies. A lease
 /// counts from the time of sending, so a late reply cannot lengthen it.
@@ -288,16 +270,3 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         Some(Backoff::new(std::iter::repeat(Duration::from_millis(100))))
     }
 }
-
-/// Whether a message is a part of a larger one.
-pub fn is_part(kind: u8) -> bool {
-    matches!(kind, MESSAGE_PART | SNAPSHOT_PART)
-}
-
-/// Whether a message asks for a vote or for an election.
-pub fn is_election(kind: u8) -> bool {
-    matches!(kind, VOTE | PRE_VOTE | TRANSFER)
-}
-
-#[cfg(all(test, not(madsim)))]
-mod tests;

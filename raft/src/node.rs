@@ -12,27 +12,27 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::api::{
-    ForwardHandler, GroupNo, NodeId, PeerError, RaftConfig, RaftStartError, StateMachine,
-};
+use crate::api::{ForwardHandler, PeerError, RaftStartError, StateMachine};
 use crate::checkpoint_store::{self, CheckpointStore};
-use crate::election;
+use crate::config::RaftConfig;
 use crate::failure::NodeFailure;
 use crate::group::GroupHandle;
 use crate::histogram::{Histogram, Observations};
+use crate::ids::{GroupNo, NodeId};
 use crate::log_retention;
 use crate::log_store::{GroupLogStore, has_vote, mark_used};
 use crate::log_writer::LogWriter;
+use crate::message_kinds::{FORWARD, POSITIONS, is_election};
 use crate::network::{self, NetworkFactory, Replica};
 use crate::peer::{self, Delivery, Handler, LocalIdentity, Peers};
 use crate::restore_guard::RestoreGuard;
 use crate::runtime::{BoxFuture, Executor, RaftThread};
 use crate::snapshot::{SnapshotDir, SnapshotFile};
-use crate::state_machine::StateMachineAdapter;
+use crate::state_machine::{Raft, StateMachineAdapter};
 use crate::timings::Timings;
-use crate::types::Raft;
 
 mod addresses;
+mod elections;
 mod probes;
 mod removal;
 
@@ -108,7 +108,7 @@ async fn handle(
     kind: u8,
     body: Vec<u8>,
 ) -> Vec<u8> {
-    if kind == network::POSITIONS {
+    if kind == POSITIONS {
         shared.restore_guard.record_statement(from, &body);
         return Vec::new();
     }
@@ -116,7 +116,7 @@ async fn handle(
     let Some(replica) = replica else {
         return network::refuse("group is not running on this node");
     };
-    if network::is_election(kind) && replica.store.lacks_removed_entries() {
+    if is_election(kind) && replica.store.lacks_removed_entries() {
         return network::refuse("this node does not have all entries yet");
     }
     network::handle(&replica, kind, &body, shared.writer.health()).await
@@ -212,10 +212,10 @@ impl RaftNode {
             };
             // Boxed separately to keep the future of a long poll small.
             let answer = match kind {
-                network::FORWARD => (shared.forward)(from, body),
+                FORWARD => (shared.forward)(from, body),
                 _ => Box::pin(handle(shared, from, group, kind, body)),
             };
-            if kind != network::FORWARD {
+            if kind != FORWARD {
                 return answer;
             }
             // A forwarded request may take long.
@@ -255,7 +255,7 @@ impl RaftNode {
         };
         let longest = Duration::from_millis(self.shared.config.election_max_ms);
         let raft = &self.shared.thread.executor;
-        raft.spawn(election::run(groups.clone(), longest));
+        raft.spawn(elections::run(groups.clone(), longest));
         raft.spawn(probes::run(Arc::downgrade(&self.shared)));
         tokio::spawn(log_retention::run(
             groups,
@@ -453,7 +453,7 @@ impl RaftNode {
                 .await
                 .map_err(|_| PeerError::OutcomeUnknown("timed out waiting for a reply".into()));
         }
-        self.shared.peers.call(to, 0, network::FORWARD, body, delivery, timeout).await
+        self.shared.peers.call(to, 0, FORWARD, body, delivery, timeout).await
     }
 
     /// Stops accepting peers, then all groups and the log writer. The disks can be opened again

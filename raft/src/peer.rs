@@ -10,7 +10,6 @@ mod addresses;
 mod connect;
 mod frames;
 mod handshake;
-mod refusals;
 mod revocable;
 
 use std::collections::BTreeMap;
@@ -29,7 +28,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use crate::api::{GroupNo, NodeId, PeerError};
+use crate::api::PeerError;
+use crate::ids::{GroupNo, NodeId};
 use crate::restore_guard::RestoreGuard;
 use crate::runtime::Executor;
 pub use addresses::Addresses;
@@ -37,7 +37,6 @@ pub(crate) use frames::MAX_BODY;
 use frames::{Frame, STALL, put_frame, take_frame, write_out, write_reply};
 pub use handshake::LocalIdentity;
 use handshake::{accept_handshake, exchange_statements};
-pub use refusals::Refusals;
 use revocable::Revocable;
 
 /// With TLS, a handshake takes several round trips and waits for both disks.
@@ -390,7 +389,7 @@ impl PartOrder {
         frame: &Frame,
         work: W,
     ) -> impl Future<Output = W::Output> + use<W> {
-        let (handled, previous) = crate::network::is_part(frame.kind)
+        let (handled, previous) = crate::message_kinds::is_part(frame.kind)
             .then(|| {
                 let (handled, is_handled) = oneshot::channel();
                 (handled, self.0.insert((frame.group, frame.kind), is_handled))
@@ -454,7 +453,7 @@ async fn answer(
                 continue;
             }
             #[cfg(madsim)]
-            if frame.kind <= crate::network::TRANSFER
+            if frame.kind <= crate::message_kinds::TRANSFER
                 && let Some(later) = crate::faults::copy()
             {
                 let again = handler(from, frame.group, frame.kind, frame.body.to_vec());

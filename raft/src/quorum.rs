@@ -13,7 +13,7 @@ use std::time::Duration;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 
-use crate::api::NodeId;
+use crate::ids::NodeId;
 use crate::types::{LogId, TypeConfig, Vote};
 
 /// A voter that has not answered the leader for this long is not ready.

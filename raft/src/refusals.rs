@@ -7,9 +7,9 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::{GroupNo, NodeId};
 use crate::checkpoint::Ident;
-use crate::restore_guard::DurablePosition;
+use crate::ids::{GroupNo, NodeId};
+use crate::log_slots::DurablePosition;
 
 /// A peer whose data directory was refused as an old copy.
 ///

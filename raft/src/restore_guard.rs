@@ -19,9 +19,10 @@ use openraft::AsyncRuntime;
 use rand_core::Rng;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{GroupNo, NodeId};
 use crate::checkpoint::Ident;
 use crate::failure::NodeFailure;
+use crate::ids::{GroupNo, NodeId};
+use crate::log_slots::DurablePosition;
 use crate::log_writer::LogWriter;
 use crate::refusals::{ForgetRefusals, RefusalStore, RefusedPeer};
 use crate::runtime::Rt;
@@ -30,15 +31,6 @@ use crate::types::{decode, encode};
 /// Begins the reason with which every version refuses an old copy. A refusal carries only a text,
 /// so this prefix serves as a code and must not change.
 const OLD_COPY: &str = "the data directory was restored from an old copy";
-
-/// Durable position of one group's log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DurablePosition {
-    pub term: u64,
-    /// Indexes of the last entry, and of the last entry that is known to be committed.
-    pub last: u64,
-    pub last_committed: u64,
-}
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Statement {

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use baton_storage::{Disk, DiskFile};
 
-use crate::api::GroupNo;
-use crate::types::{LogId, SnapshotMeta};
+use crate::ids::GroupNo;
+use crate::types::{LogId, SnapshotMeta, TypeConfig};
 
 mod content;
 mod copies;
@@ -20,6 +20,8 @@ mod tests;
 use content::Writer;
 pub use content::{Pairs, StoredSnapshot};
 pub use copies::{Copies, InstalledCopies};
+
+pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, StoredSnapshot>;
 
 /// Storage of the newest snapshot of one group.
 pub trait SnapshotFile: Send + Sync + 'static {

@@ -14,20 +14,23 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend};
 
-use crate::api::{FrozenChanges, GroupNo, RaftStartError, StateMachine};
+use crate::api::{FrozenChanges, RaftStartError, StateMachine};
 use crate::checkpoint::{
     AppliedPosition, CheckpointReader, FREE_SPACE_RETRY, GroupCheckpoint, MIN_FREE_BYTES,
 };
+use crate::ids::GroupNo;
 use crate::log_store::GroupLogStore;
 use crate::runtime::{Executor, Rt, background};
-use crate::snapshot::{Copies, SnapshotFile, StoredSnapshot};
-use crate::types::{LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::snapshot::{Copies, Snapshot, SnapshotFile, StoredSnapshot};
+use crate::types::{LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 
 mod recovery;
 mod snapshot_builder;
 
 use recovery::recover_checkpoint;
 use snapshot_builder::{FrozenState, SnapshotBuilder};
+
+pub type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
 
 struct MachineState {
     machine: Box<dyn StateMachine>,

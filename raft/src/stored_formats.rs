@@ -15,7 +15,7 @@ use openraft::{BasicNode, EntryPayload, Membership};
 
 use crate::checkpoint::{AppliedPosition, GroupCheckpoint, Header};
 use crate::identity::IdentityClaim;
-use crate::log_store::Removal;
+use crate::log_slots::Removal;
 use crate::network::wire::{AppendResponse, VoteRequest};
 use crate::restore_guard::Statement;
 use crate::snapshot::{SnapshotDir, SnapshotFile};

@@ -10,9 +10,10 @@ use baton_storage::wal::GroupLog;
 use baton_storage::{Disk, SimKv};
 use openraft::EntryPayload;
 
-use crate::api::{GroupNo, NodeId, StateMachine};
+use crate::api::StateMachine;
 use crate::checkpoint::{AppliedPosition, GroupCheckpoint};
-use crate::log_store::Removal;
+use crate::ids::{GroupNo, NodeId};
+use crate::log_slots::Removal;
 use crate::snapshot::{SnapshotDir, SnapshotFile, StoredSnapshot};
 use crate::types::{Entry, LogId, decode};
 

@@ -6,7 +6,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::api::CommitNotice;
+/// When followers learn that an entry is committed, and so when their readers see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitNotice {
+    Immediate,
+    /// Up to 15 ms later, which saves messages if more entries follow.
+    Deferred,
+}
 
 /// Opaque bytes of a proposal or a reply. Cheap to clone, because the log cache shares them.
 #[derive(Clone, PartialEq, Eq)]
@@ -71,13 +77,11 @@ openraft::declare_raft_types!(
         AsyncRuntime = crate::runtime::Rt,
 );
 
-pub type Raft = openraft::Raft<TypeConfig, crate::state_machine::StateMachineAdapter>;
 pub type Entry = openraft::alias::EntryOf<TypeConfig>;
 pub type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
-pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, crate::snapshot::StoredSnapshot>;
 
 pub fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     bincode::serialize(value).map_err(invalid)

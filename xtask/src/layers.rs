@@ -1,8 +1,10 @@
 //! Which crate may depend on which, and the order of the modules inside of crates.
 
 mod imports;
+mod modules;
 
 use anyhow::{Context, Result, bail};
+use modules::{Layers, MODULES};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
@@ -67,244 +69,6 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 /// A crate without code, which every other one may use.
 const FEATURES: &str = "baton-features";
 
-/// The modules of a crate or of a module, lowest first. Each may import only those of lower layers,
-/// and nothing from their parent, which is above all of them. So they have no cycle.
-type Layers = &'static [&'static [&'static str]];
-
-/// The modules that have an order: the folder of the crate, their parent in it, and the order.
-const MODULES: &[(&str, &[&str], Layers)] = &[
-    ("coordinator", &[], COORDINATOR_LAYERS),
-    ("coordinator", &["decide"], DECIDE_LAYERS),
-    ("coordinator", &["decide", "http"], HTTP_LAYERS),
-    ("coordinator", &["decide", "consumer"], &[&["heartbeat"]]),
-    ("coordinator", &["decide", "classic"], CLASSIC_LAYERS),
-    ("coordinator", &["decide", "streams"], STREAMS_LAYERS),
-    ("coordinator", &["decide", "admin"], &[&["pause"], &["drain", "group"], &["plan"]]),
-    (
-        "coordinator",
-        &["decide", "describe"],
-        &[&["health", "load", "silence"], &["overview"], &["view"]],
-    ),
-    ("coordinator", &["shard"], SHARD_LAYERS),
-    ("node", &[], NODE_LAYERS),
-    ("node", &["replica"], REPLICA_LAYERS),
-    (
-        "node",
-        &["messages"],
-        &[&["offsets", "status"], &["queries"], &["peer"], &["stored_formats"]],
-    ),
-    (
-        "node",
-        &["state"],
-        &[
-            &["freshness", "lag_cache", "outages", "pauses", "served_routes"],
-            &["work"],
-            &["inner"],
-            &["hosts"],
-        ],
-    ),
-    (
-        "node",
-        &["requests"],
-        &[&["forward", "meta_leader"], &["leader"], &["aborted_polls", "gateway_calls", "routing"]],
-    ),
-    (
-        "node",
-        &["health"],
-        &[
-            &["clocks", "divergence", "principals", "quorum", "upgrade", "vitals"],
-            &["hosting"],
-            &["zones"],
-            &["status"],
-        ],
-    ),
-    ("node", &["cluster"], CLUSTER_LAYERS),
-    (
-        "node",
-        &["reads"],
-        &[
-            &["keys", "pages", "sizes"],
-            &["groups"],
-            &["problems"],
-            &["events", "lag", "routes", "stopped"],
-        ],
-    ),
-    ("clients/rust", &[], CLIENT_LAYERS),
-    ("cli", &[], CLI_LAYERS),
-    ("api", &[], API_LAYERS),
-    ("api", &["handlers"], HANDLER_LAYERS),
-];
-
-const COORDINATOR_LAYERS: Layers = &[
-    &["credentials", "panics", "types"],
-    &["command", "consumer_protocol", "invariants", "load", "routes", "timer"],
-    &["health", "records"],
-    &["footprint", "replay"],
-    &["budget"],
-    &["draft"],
-    &["reconcile", "assign"],
-    &["decide"],
-    &["shard"],
-];
-
-const DECIDE_LAYERS: Layers = &[
-    &[
-        "errors",
-        "given_up",
-        "health",
-        "suspension",
-        "joins",
-        "load",
-        "regexes",
-        "sessions",
-        "tombstones",
-        "topics",
-        "upcoming",
-        "withheld",
-    ],
-    &["removed_keys"],
-    &["crashes", "offsets", "request_limits", "retention", "target"],
-    &["conversion", "metadata"],
-    &["keys", "subscription"],
-    &["removal"],
-    &["dead", "kafka_member", "kafka_offsets"],
-    // The protocols. None imports another.
-    &["classic", "consumer", "http", "streams"],
-    &["admin", "describe"],
-    &["offload"],
-];
-
-const HTTP_LAYERS: Layers = &[
-    &["commit", "leave", "metadata", "prepared", "statements", "view"],
-    &["join"],
-    &["heartbeat"],
-];
-
-const CLASSIC_LAYERS: Layers = &[
-    &["generation", "in_consumer_group", "returned"],
-    &["volatile_state"],
-    &["rebalance"],
-    &["join", "leave", "sync"],
-];
-
-const STREAMS_LAYERS: Layers =
-    &[&["endpoints", "memory", "reconciliation", "topology"], &["view"], &["heartbeat"]];
-
-const SHARD_LAYERS: Layers = &[
-    // The data.
-    &["actions", "bursts", "last_heard", "queued", "timers"],
-    &["leader_group"],
-    &["group_timers", "leaves"],
-    &["leader_state"],
-    &["fields"],
-    // The leader's bookkeeping.
-    &["health", "load", "long_polls", "sessions", "takeover"],
-    &["responses", "timer_updates"],
-    // From a command to an entry.
-    &["entry_builder"],
-    &["effects", "memory"],
-    &["classic"],
-    &["decide_command"],
-    &["decide_queue"],
-    // What the driver calls.
-    &["fast_path", "lapses", "leadership", "replica"],
-];
-
-const NODE_LAYERS: Layers = &[
-    &["client_socket", "errors", "locks", "panics", "pool", "raft_group", "random"],
-    &["placement", "read_budget", "wall_clock"],
-    &["clock"],
-    &["config"],
-    &["replica"],
-    &["messages"],
-    &["leadership", "state"],
-    &["requests"],
-    &["health"],
-    &["cluster", "reads"],
-    &["metrics", "peer_requests"],
-    &["node"],
-    &["start"],
-];
-
-const REPLICA_LAYERS: Layers = &[
-    &["changes", "checksums", "client_load", "history", "latency", "queue", "step_time"],
-    &["state_machine"],
-    &["budget"],
-    &["driver"],
-];
-
-const CLUSTER_LAYERS: Layers = &[
-    &["balance", "bootstrap", "history_budget", "identity", "moved_shards", "pings"],
-    &["leaders"],
-    &["drain", "replicas", "stall"],
-    &["addresses", "membership"],
-];
-
-const CLIENT_LAYERS: Layers = &[
-    &["clock", "credentials", "error", "flush_on_write", "fork", "panics", "partition", "random"],
-    &["backoff", "member_id", "readiness"],
-    &["cpu", "http", "join_options", "keys", "lease_thread", "log", "machine", "signals"],
-    &["admin", "event", "meter", "upcoming"],
-    &["offsets"],
-    &["guard"],
-    &["service", "testing"],
-    &["context", "load"],
-    &["callbacks", "heartbeat"],
-    &["driver", "preparations"],
-    &["builder"],
-    &["member"],
-    &["work"],
-    &["prepare"],
-    &["router", "run"],
-];
-
-const CLI_LAYERS: Layers = &[
-    &["backup_file", "clock", "servers", "text"],
-    &["key_list", "output", "unreachable"],
-    &["words"],
-    &["api", "rebalances", "warm"],
-    &["history", "lag"],
-    &["group_list", "question", "report"],
-    &["key_details", "stalls"],
-    &["focus", "given_up", "group_config", "group_delete"],
-    &["load"],
-    &["backup", "cluster", "drain", "keys", "offsets", "plan", "topic", "upgrade", "why"],
-    &["dead", "member_table"],
-    &["group", "health", "member", "node"],
-];
-
-const API_LAYERS: Layers = &[
-    &["backend", "flush_on_write", "limits", "line", "readings", "stopping"],
-    &["error", "node"],
-    &["ticket_header"],
-    &["caller", "convert", "identity", "json", "metadata", "outdated", "page", "payload"],
-    &["extract", "group_request", "origin", "reader", "revocation"],
-    &["handlers"],
-    &["operations"],
-    &["access", "openapi", "requests"],
-    &["routes", "serve"],
-];
-
-const HANDLER_LAYERS: Layers = &[&[
-    "backup",
-    "dashboard",
-    "events",
-    "groups",
-    "history",
-    "key_routes",
-    "keys",
-    "lag",
-    "load",
-    "member",
-    "metrics",
-    "nodes",
-    "offsets",
-    "ops",
-    "tickets",
-    "topics",
-    "upgrade",
-]];
-
 /// Fails on a dependency between crates, or between the modules of a crate, that the tables do not
 /// allow.
 pub fn check() -> Result<()> {
@@ -367,7 +131,7 @@ fn check_modules() -> Result<()> {
         }
     }
     if !forbidden.is_empty() {
-        bail!("against the order of modules in xtask/src/layers.rs:{}", forbidden.concat());
+        bail!("against the order of modules in xtask/src/layers/modules.rs:{}", forbidden.concat());
     }
     Ok(())
 }
@@ -405,6 +169,7 @@ fn forbidden_imports(layers: Layers, depth: usize, module: &[&str], text: &str) 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use modules::{CLI_LAYERS, COORDINATOR_LAYERS, DECIDE_LAYERS};
 
     #[test]
     fn the_workspace_has_only_allowed_dependencies() {

@@ -12,7 +12,7 @@ use std::io;
 use baton_storage::{Batches, Kv, Pair, Visitor};
 
 use super::checksum::PairChecksum;
-use crate::api::GroupNo;
+use crate::ids::GroupNo;
 
 /// Size of a part in bytes.
 const PART: usize = 4096;

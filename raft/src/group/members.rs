@@ -7,7 +7,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{BasicNode, ChangeMembers, Precondition};
 
 use super::GroupHandle;
-use crate::api::NodeId;
+use crate::ids::NodeId;
 use crate::types::LogId;
 
 /// How often to poll a learner's progress.

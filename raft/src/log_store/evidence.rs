@@ -4,7 +4,7 @@
 use openraft::EntryPayload;
 
 use super::{Cache, GroupLogStore};
-use crate::api::NodeId;
+use crate::ids::NodeId;
 use crate::types::{LogId, Vote};
 
 /// The length of a sample. The last few entries may have no payload.

@@ -8,31 +8,17 @@ use std::collections::BTreeMap;
 use std::io;
 
 use baton_storage::wal::{GroupLog, WalRecord};
-use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::{
-    GroupLogStore, SLOT_COMMITTED, SLOT_INSTALL, SLOT_PURGED, SLOT_REMOVAL, SLOT_VOTE, read_slot,
+use super::GroupLogStore;
+use crate::ids::GroupNo;
+use crate::log_slots::{
+    Removal, SLOT_COMMITTED, SLOT_INSTALL, SLOT_PURGED, SLOT_REMOVAL, SLOT_VOTE,
 };
-use crate::api::GroupNo;
 use crate::log_writer::{LogWriter, WriteCallback, stopped};
 use crate::types::{LogId, encode};
 
-/// The last removal of a group's data.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Removal {
-    /// The last removed index of the write-ahead log. The first new entry follows it.
-    pub offset: u64,
-    /// The newest entry that this node has ever removed.
-    pub(super) last: Option<LogId>,
-    done: bool,
-}
-
 impl Removal {
-    pub fn of(meta: &BTreeMap<u8, Vec<u8>>) -> io::Result<Option<Removal>> {
-        read_slot(meta, SLOT_REMOVAL)
-    }
-
     /// Adds the entries up to `last` to those of an `earlier` removal, and deletes nothing.
     pub(super) fn completed(earlier: Option<Removal>, last: LogId) -> Removal {
         let earlier = earlier.unwrap_or(Removal { offset: 0, last: None, done: true });

@@ -5,8 +5,9 @@ use std::io;
 use baton_storage::wal::WalRecord;
 use openraft::vote::RaftLeaderId;
 
-use super::{Cache, GroupLogStore, Removal, SLOT_COMMITTED, SLOT_REMOVAL, SLOT_VOTE};
-use crate::api::NodeId;
+use super::{Cache, GroupLogStore};
+use crate::ids::NodeId;
+use crate::log_slots::{Removal, SLOT_COMMITTED, SLOT_REMOVAL, SLOT_VOTE};
 use crate::types::{LogId, Vote};
 
 impl Cache {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::{failure::NodeFailure, types::Payload};
+use crate::{failure::NodeFailure, log_slots::durable_position, types::Payload};
 use baton_storage::{
     SimDisk,
     wal::{Wal, WalOptions},

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Write;
-use crate::api::GroupNo;
+use crate::ids::GroupNo;
 
 /// Counts the writes with records. A write's place is the number of its group's earlier ones.
 #[derive(Default)]

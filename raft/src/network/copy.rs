@@ -9,11 +9,12 @@ use openraft::raft::SnapshotResponse;
 use tokio::time::Instant;
 
 use super::parts::{Content, Part};
-use super::{Failure, PeerClient, SNAPSHOT_END, SNAPSHOT_PART};
-use crate::api::{GroupNo, NodeId};
+use super::{Failure, PeerClient};
+use crate::ids::{GroupNo, NodeId};
+use crate::message_kinds::{SNAPSHOT_END, SNAPSHOT_PART};
 use crate::runtime::Rt;
-use crate::snapshot::StoredSnapshot;
-use crate::types::{Snapshot, TypeConfig, Vote, encode};
+use crate::snapshot::{Snapshot, StoredSnapshot};
+use crate::types::{TypeConfig, Vote, encode};
 
 /// Time without progress after which a copy ends.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -13,8 +13,9 @@ use tokio::time::Instant;
 use super::parts::{Part, Received};
 use super::replica::Replica;
 use crate::runtime::{Rt, blocking};
-use crate::snapshot::{SnapshotFile, StoredSnapshot};
-use crate::types::{Raft, Snapshot, TypeConfig, Vote};
+use crate::snapshot::{Snapshot, SnapshotFile, StoredSnapshot};
+use crate::state_machine::Raft;
+use crate::types::{TypeConfig, Vote};
 
 /// Limit for a message with log entries, as for whole messages.
 const MAX_MESSAGE: u64 = 256 << 20;

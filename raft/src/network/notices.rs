@@ -14,8 +14,7 @@ use futures_util::{Stream, StreamExt, stream};
 use openraft::{EntryPayload, raft::AppendEntriesRequest};
 use tokio::time::{Instant, timeout};
 
-use crate::api::CommitNotice;
-use crate::types::{Entry, LogId, TypeConfig};
+use crate::types::{CommitNotice, Entry, LogId, TypeConfig};
 
 type Append = AppendEntriesRequest<TypeConfig>;
 

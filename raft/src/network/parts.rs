@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::{Failure, PeerClient, SNAPSHOT_PART};
+use super::{Failure, PeerClient};
+use crate::message_kinds::SNAPSHOT_PART;
 use crate::runtime::Rt;
 use crate::snapshot::StoredSnapshot;
 use crate::types::encode;

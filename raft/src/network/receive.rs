@@ -12,13 +12,14 @@ use super::incoming::Incoming;
 use super::parts::{Part, Received};
 use super::replica::Replica;
 use super::wire::{AppendResponse, VoteRequest};
-use super::{
+use crate::ids::GroupNo;
+use crate::log_writer::LogHealth;
+use crate::message_kinds::{
     APPEND, COMPARE_LOG, LOST_ENTRY, MESSAGE_END, MESSAGE_PART, PRE_VOTE, PROBE_PART, SNAPSHOT_END,
     SNAPSHOT_PART, TRANSFER, VOTE,
 };
-use crate::api::GroupNo;
-use crate::log_writer::LogHealth;
-use crate::types::{Raft, TypeConfig, Vote, decode, encode};
+use crate::state_machine::Raft;
+use crate::types::{TypeConfig, Vote, decode, encode};
 
 const DISK_FULL: &str = "the disk is full";
 

@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
 
-use super::{APPEND_TIMEOUT, COMPARE_LOG};
-use crate::api::{GroupNo, NodeId};
+use super::APPEND_TIMEOUT;
 use crate::election::LeaderContact;
 use crate::group::GroupHandle;
+use crate::ids::{GroupNo, NodeId};
 use crate::log_store::GroupLogStore;
+use crate::message_kinds::COMPARE_LOG;
 use crate::peer::{Delivery, Peers};
-use crate::types::{LogId, Raft, Snapshot, TypeConfig, Vote, decode, encode};
+use crate::snapshot::Snapshot;
+use crate::state_machine::Raft;
+use crate::types::{LogId, TypeConfig, Vote, decode, encode};
 
 /// A replica belongs to a working quorum for this long after the last sign of one.
 const QUORUM_AGE: Duration = Duration::from_secs(3);

@@ -10,7 +10,7 @@ use baton_storage::wal::{GroupLog, WalRecord};
 use tokio::sync::oneshot;
 
 use super::{RaftNode, Shared, lock};
-use crate::api::{GroupNo, NodeId};
+use crate::ids::{GroupNo, NodeId};
 use crate::log_writer::{WriteCallback, stopped};
 
 /// The metadata value of group 0 with the number of starts. It does not belong to the group, so its

@@ -8,8 +8,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{RaftNode, Shared, lock};
-use crate::api::NodeId;
-use crate::network::{POSITIONS, send_probe};
+use crate::ids::NodeId;
+use crate::message_kinds::POSITIONS;
+use crate::network::send_probe;
 use crate::peer::Delivery;
 use crate::runtime::BoxFuture;
 use crate::timings::{Condition, Timings};

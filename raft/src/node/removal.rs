@@ -10,9 +10,10 @@ use baton_storage::wal::GroupLog;
 use openraft::AsyncRuntime;
 
 use super::{RaftNode, lock};
-use crate::api::{GroupNo, NodeId, RaftStartError, StateMachine};
+use crate::api::{RaftStartError, StateMachine};
 use crate::checkpoint::{AppliedPosition, GroupCheckpoint, MIN_FREE_BYTES};
-use crate::log_store::{Removal, SLOT_VOTE};
+use crate::ids::{GroupNo, NodeId};
+use crate::log_slots::{Removal, SLOT_VOTE};
 use crate::runtime::Rt;
 use crate::snapshot::SnapshotFile;
 

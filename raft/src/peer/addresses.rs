@@ -15,7 +15,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::api::NodeId;
+use crate::ids::NodeId;
 use crate::types::{decode, encode};
 
 /// The first byte of a reply to an announcement.

@@ -10,10 +10,10 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
 use super::handshake::{LocalIdentity, ProofRefused, connect_handshake, exchange_statements};
-use super::refusals::is_refusal;
 use super::revocable::Revocable;
 use super::{ANNOUNCE, HANDSHAKE, put_frame, take_frame, write_out};
-use crate::api::NodeId;
+use crate::ids::NodeId;
+use crate::refused_connections::is_refusal;
 use crate::types::encode;
 
 const CONNECT: Duration = Duration::from_millis(500);

@@ -1,6 +1,6 @@
 //! The frames of a connection: length, request id, group, kind, body.
 
-use crate::api::GroupNo;
+use crate::ids::GroupNo;
 use bytes::{Buf, BufMut, BytesMut};
 use std::{io, time::Duration};
 use tokio::{

@@ -18,13 +18,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::api::{NodeId, RaftConfig};
+use crate::config::RaftConfig;
 use crate::identity::{IdentityClaim, IdentityVerifier};
+use crate::ids::NodeId;
+use crate::refused_connections::Refusals;
 use crate::restore_guard::RestoreGuard;
 use crate::runtime::Rt;
 
 use super::addresses::Addresses;
-use super::refusals::Refusals;
 
 /// Version of the handshake, the frames and all message bodies. Nodes with different versions
 /// refuse each other.

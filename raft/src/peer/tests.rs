@@ -7,7 +7,7 @@ use super::*;
 use crate::identity::{IdentityClaim, IdentityVerifier};
 use crate::log_writer::LogWriter;
 use crate::restore_guard::RestoreGuard;
-use crate::{api::RaftConfig, failure::NodeFailure};
+use crate::{config::RaftConfig, failure::NodeFailure};
 use baton_security::{NodeTls, test_ca::TestCa};
 use baton_storage::SimDisk;
 use baton_storage::wal::{Wal, WalOptions, WalRecord};

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::api::NodeId;
+use crate::ids::NodeId;
 
 /// Time without progress after which nothing waits for a copy any more.
 const PATIENCE: Duration = Duration::from_secs(30);

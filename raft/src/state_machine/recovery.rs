@@ -2,8 +2,9 @@
 
 use std::io;
 
-use crate::api::{GroupNo, RaftStartError};
+use crate::api::RaftStartError;
 use crate::checkpoint::{AppliedPosition, GroupCheckpoint, MIN_FREE_BYTES};
+use crate::ids::GroupNo;
 use crate::log_store::GroupLogStore;
 use crate::snapshot::{SnapshotFile, StoredSnapshot};
 

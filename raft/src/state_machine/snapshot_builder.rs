@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::{FREE_SPACE_RETRY, StateMachineAdapter, store_failed};
 use crate::checkpoint::{AppliedPosition, MIN_FREE_BYTES};
 use crate::runtime::Rt;
-use crate::snapshot::StoredSnapshot;
-use crate::types::{Snapshot, SnapshotMeta, TypeConfig};
+use crate::snapshot::{Snapshot, StoredSnapshot};
+use crate::types::{SnapshotMeta, TypeConfig};
 
 /// Interval between two checks whether the log before the next snapshot is still needed.
 const COPY_INTERVAL: Duration = Duration::from_millis(200);

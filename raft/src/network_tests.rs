@@ -1,26 +1,41 @@
+//! Sends Raft messages to a running node, as its leader would.
+
 use std::collections::BTreeMap;
-use std::sync::{Condvar, Mutex};
+use std::future::Future;
+use std::io;
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
 
 use baton_storage::wal::{Wal, WalOptions};
 use baton_storage::{Disk, DiskFile, SimDisk, SimFile, SimKv};
 use baton_testkit::{PATIENCE, eventually_async};
-use openraft::EntryPayload;
 use openraft::impls::leader_id_std::LeaderId;
+use openraft::network::v2::RaftNetworkV2;
+use openraft::network::{RPCOption, RaftNetworkFactory};
+use openraft::raft::{
+    AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteResponse,
+};
 use openraft::vote::RaftLeaderId;
+use openraft::{BasicNode, EntryPayload};
 use tokio::net::TcpListener;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::*;
-use crate::api::{FrozenChanges, RaftConfig, StateMachine};
+use crate::api::{FrozenChanges, StateMachine};
 use crate::checkpoint::CheckpointReader;
 use crate::checkpoint_store::CheckpointStore;
+use crate::config::RaftConfig;
+use crate::election::LeaderContact;
+use crate::ids::{GroupNo, NodeId};
 use crate::log_writer::{LogHealth, LogWriter};
+use crate::message_kinds::*;
+use crate::network::wire::{self, AppendResponse};
+use crate::network::{NetworkFactory, PeerClient, handle, parts};
 use crate::node::RaftNode;
-use crate::peer::{self, Handler, LocalIdentity};
+use crate::peer::{self, Handler, LocalIdentity, Peers};
 use crate::restore_guard::RestoreGuard;
 use crate::runtime::Executor;
-use crate::snapshot::{SnapshotDir, SnapshotFile};
-use crate::types::{Entry, LogId, Payload, SnapshotMeta};
+use crate::snapshot::{Snapshot, SnapshotDir, SnapshotFile};
+use crate::types::{Entry, LogId, Payload, SnapshotMeta, TypeConfig, Vote, decode, encode};
 
 mod leases;
 

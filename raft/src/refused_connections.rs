@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::api::NodeId;
+use crate::ids::NodeId;
 
 /// A node retries many times a second, unless the peer has left the cluster.
 const EXPIRES_AFTER: Duration = Duration::from_secs(10);
@@ -18,7 +18,7 @@ pub struct Refusals(Arc<Mutex<BTreeMap<NodeId, (String, Instant)>>>);
 
 impl Refusals {
     /// Notes the outcome of an attempt to connect. `None`: it was not refused.
-    pub(super) fn note(&self, peer: NodeId, reason: Option<String>) {
+    pub(crate) fn note(&self, peer: NodeId, reason: Option<String>) {
         match reason {
             Some(reason) => self.lock().insert(peer, (reason, Instant::now())),
             None => self.lock().remove(&peer),
@@ -46,7 +46,7 @@ impl Refusals {
 }
 
 /// Whether the handshake or TLS has refused a connection, and not the network.
-pub(super) fn is_refusal(error: &io::Error) -> bool {
+pub(crate) fn is_refusal(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData)
         && error.raw_os_error().is_none()
 }
