@@ -6,10 +6,11 @@
 //!
 //! | module | contains |
 //! |---|---|
-//! | `config`, `clock`, `errors`, `placement` and other files | settings and pure helpers |
+//! | `config`, `clock`, `errors`, `voters` and other files | settings and pure helpers |
 //! | `replica/` | the state machine and the driver of each shard |
 //! | `messages/` | what nodes send to each other |
-//! | `leadership` | the policy that decides who should lead |
+//! | `view` | what this node knows about all nodes and Raft groups |
+//! | `policy/` | pure decisions from that view: leaders, replicas, readiness, refusals, zones |
 //! | `state/` | what the tasks of a node share |
 //! | `requests/` | the path of a request to its shard's leader |
 //! | `health/` | status, readiness and the feature level |
@@ -23,14 +24,13 @@ mod cluster;
 mod config;
 mod errors;
 mod health;
-mod leadership;
 mod locks;
 mod messages;
 mod metrics;
 mod node;
 mod panics;
 mod peer_requests;
-mod placement;
+mod policy;
 mod pool;
 mod raft_group;
 mod random;
@@ -40,6 +40,8 @@ mod replica;
 mod requests;
 mod start;
 mod state;
+mod view;
+mod voters;
 mod wall_clock;
 
 pub use baton_raft::PeerError;

@@ -4,7 +4,7 @@
 //! 19). So a shard moves only after its leader has had the time to expire dead members. That depends
 //! on the shard's members, which the leadership policy does not see.
 
-use crate::{leadership::View, raft_group::RaftGroup, state::inner::Inner};
+use crate::{raft_group::RaftGroup, state::inner::Inner, view::View};
 use baton_coordinator::types::ids::Millis;
 use baton_raft::NodeId;
 use std::{collections::BTreeMap, mem};

@@ -4,12 +4,12 @@ use crate::{
     cluster::pings::ping,
     errors::MetaRequestError,
     messages::peer::{PeerRequest, PeerResponse},
-    placement::Nodes,
     requests::{
         forward::{self, PeerCallError},
         routing::require_connected_client,
     },
     state::inner::Inner,
+    voters::{Nodes, list},
 };
 use baton_raft::NodeId;
 use futures_util::future::join_all;
@@ -106,9 +106,4 @@ impl Inner {
         self.status_wanted.notify_one();
         Ok(())
     }
-}
-
-/// For example `1, 2, 4`.
-pub fn list(nodes: &Nodes) -> String {
-    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -5,11 +5,12 @@
 
 use crate::{
     cluster::{balance::Balancer, pings::ping},
-    leadership::{Handover, Reason, View},
     locks::lock,
     messages::status::NodeStatus,
-    placement::Nodes,
+    policy::leadership::{Handover, Reason},
     state::inner::Inner,
+    view::View,
+    voters::Nodes,
 };
 use baton_raft::NodeId;
 use futures_util::future::join_all;

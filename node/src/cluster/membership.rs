@@ -14,7 +14,7 @@
 
 use crate::{
     cluster::{
-        drain::{State, list},
+        drain::State,
         replicas::{CHANGE_TIMEOUT, catch_up, in_time},
     },
     errors::MetaRequestError,
@@ -22,13 +22,14 @@ use crate::{
         peer::{NodeChange, NodeChangeStatus, PeerRequest, PeerResponse},
         status::ShardReport,
     },
-    placement::{Health, Host, Nodes, place},
+    policy::placement::{Health, Host, place},
     raft_group::{META, RaftGroup},
     requests::{
         forward::{self, PeerCallError},
         routing::require_connected_client,
     },
     state::inner::Inner,
+    voters::{Nodes, list},
 };
 use baton_raft::NodeId;
 use std::mem;

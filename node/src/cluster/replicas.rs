@@ -1,10 +1,8 @@
 //! Carries out the placement: the leader of each shard gives it the voters that `placement.rs` names.
 
 use crate::{
-    cluster::leaders::reclaim_from_removed_nodes,
-    placement::{Nodes, place},
-    raft_group::META,
-    state::inner::Inner,
+    cluster::leaders::reclaim_from_removed_nodes, policy::placement::place, raft_group::META,
+    state::inner::Inner, voters::Nodes,
 };
 use baton_raft::{GroupHandle, NodeId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -4,10 +4,10 @@
 
 use crate::{
     locks::lock,
-    placement::Nodes,
     raft_group::RaftGroup,
     replica::checksums::{ChecksumReport, Standing},
     state::inner::{Inner, Node},
+    voters::Nodes,
 };
 use baton_raft::NodeId;
 use std::collections::BTreeMap;

@@ -2,10 +2,11 @@
 
 use crate::{
     locks::lock,
-    messages::status::{Hosting, Usage},
-    placement::{Health, Host, Hosts, Nodes, ShardFacts, ShardSize, Shards},
+    messages::status::{Hosting, ShardSize, Usage},
+    policy::placement::{Health, Host, Hosts, ShardFacts, Shards},
     raft_group::{META, RaftGroup},
     state::inner::Inner,
+    voters::Nodes,
 };
 use baton_coordinator::types::ids::Millis;
 use baton_raft::NodeId;

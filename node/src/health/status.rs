@@ -2,15 +2,14 @@
 
 use crate::{
     health::upgrade,
-    leadership::View,
     locks::lock,
     messages::status::{
         ClusterNode, ClusterProblem, ClusterStatus, NodeDetails, NodeProfile, NodeStatus, Phase,
-        ShardStatus, Usage,
+        ShardSize, ShardStatus, Usage,
     },
-    placement::ShardSize,
     raft_group::{META, RaftGroup},
     state::inner::{ALIVE_MS, Inner, PeerStatus, TroubledGroups},
+    view::View,
 };
 use baton_coordinator::types::ids::Millis;
 use baton_raft::NodeId;

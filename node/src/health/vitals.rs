@@ -3,16 +3,16 @@
 //! Nothing here takes a shard's lock, because the stall watchdog needs these facts too.
 
 use crate::{
-    leadership::{GroupFacts, NodeFacts, View},
     locks::lock,
     messages::status::Vitals,
-    placement::VOTERS,
     raft_group::{META, RaftGroup},
     replica::checksums::Standing,
     state::{
         inner::{Inner, PeerStatus},
         work::Sample,
     },
+    view::{GroupFacts, NodeFacts, View},
+    voters::VOTERS,
 };
 use baton_coordinator::types::ids::Millis;
 use baton_raft::NodeId;

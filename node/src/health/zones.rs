@@ -2,9 +2,9 @@
 
 use crate::{
     messages::status::{Hosting, ZoneTolerance},
-    placement::{Nodes, VOTERS},
     raft_group::META,
     state::inner::Inner,
+    voters::{Nodes, VOTERS},
 };
 use baton_raft::NodeId;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,10 +1,6 @@
 //! The status of nodes, shards and the cluster.
 
-use crate::{
-    placement::{Nodes, ShardSize},
-    raft_group::RaftGroup,
-    replica::checksums::ChecksumReport,
-};
+use crate::{raft_group::RaftGroup, replica::checksums::ChecksumReport, voters::Nodes};
 use baton_coordinator::{
     command::Stalls,
     decide::Silence,
@@ -106,6 +102,14 @@ pub struct Hosting {
     /// The peers that do not answer it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub silent_peers: Nodes,
+}
+
+/// What one replica of a shard takes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ShardSize {
+    pub state_bytes: u64,
+    pub disk_bytes: u64,
 }
 
 /// What a node has measured of its disk, its links and its work.

@@ -3,7 +3,7 @@
 //! They cover the raw bytes of the applied entries. Nothing is encoded again, so different versions
 //! agree.
 
-use crate::placement::Nodes;
+use crate::voters::Nodes;
 use baton_coordinator::types::{encoding::FeatureLevel, ids::Term};
 use baton_raft::{CheckpointReader, NodeId};
 use crc32c::crc32c_append;

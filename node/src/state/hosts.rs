@@ -6,10 +6,10 @@
 use crate::{
     locks::lock,
     messages::status::ShardReport,
-    placement::Nodes,
     raft_group::{META, RaftGroup},
     replica::checksums::Standing,
     state::inner::{Inner, Node, PeerStatus},
+    voters::Nodes,
 };
 use baton_coordinator::types::ids::{GroupId, Millis, Term};
 use baton_raft::NodeId;

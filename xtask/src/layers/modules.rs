@@ -162,13 +162,14 @@ const RAFT_LAYERS: Layers = &[
 ];
 
 const NODE_LAYERS: Layers = &[
-    &["client_socket", "errors", "locks", "panics", "pool", "raft_group", "random"],
-    &["placement", "read_budget", "wall_clock"],
+    &["client_socket", "errors", "locks", "panics", "pool", "raft_group", "random", "voters"],
+    &["read_budget", "wall_clock"],
     &["clock"],
     &["config"],
     &["replica"],
     &["messages"],
-    &["leadership", "state"],
+    &["view"],
+    &["policy", "state"],
     &["requests"],
     &["health"],
     &["cluster", "reads"],

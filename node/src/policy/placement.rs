@@ -1,27 +1,18 @@
-//! Decides which nodes vote in which shard, and which of them lead.
+//! Decides which nodes vote in which shard.
 //!
 //! These functions are pure: every node computes the same from the same facts, which are the
 //! membership of the Raft groups and what the nodes report. Each leader then changes its own shards
-//! (`cluster/replicas.rs`, `cluster/leaders.rs`), so an interrupted change continues with the next
-//! leader.
+//! (`cluster/replicas.rs`), so an interrupted change continues with the next leader.
 
-mod leaders;
 mod plan;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 
-pub use leaders::{Leaders, next_transfer};
-
-use crate::raft_group::RaftGroup;
+use crate::{messages::status::ShardSize, raft_group::RaftGroup, voters::Nodes};
 use baton_raft::NodeId;
 use plan::Plan;
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-/// The number of voters of a shard, if the cluster has as many nodes. One of them can fail.
-pub const VOTERS: usize = 3;
-
-pub type Nodes = BTreeSet<NodeId>;
 pub type Hosts = BTreeMap<NodeId, Host>;
 pub type Shards = BTreeMap<RaftGroup, ShardFacts>;
 /// The voters of each shard.
@@ -72,14 +63,6 @@ pub struct ShardFacts {
     /// The voters, and the nodes that are receiving a replica.
     pub members: Nodes,
     pub size: ShardSize,
-}
-
-/// What one replica of a shard takes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ShardSize {
-    pub state_bytes: u64,
-    pub disk_bytes: u64,
 }
 
 /// The voters that each shard should have, with few changes. No goal is pursued at the cost of an

@@ -2,6 +2,11 @@ mod rules;
 mod sweep;
 
 use super::*;
+use crate::{
+    policy::leadership::shares::{Leaders, next_transfer},
+    voters::VOTERS,
+};
+use std::collections::BTreeSet;
 
 fn shards_at(voters: &Placement) -> Shards {
     let facts = |voters: &Nodes| ShardFacts {

@@ -11,19 +11,20 @@
 
 mod rating;
 mod reason;
+pub(super) mod shares;
 #[cfg(all(test, not(madsim)))]
 mod tests;
-mod view;
 
 pub use reason::{Fitness, Reason};
-pub use view::{GroupFacts, NodeFacts, View};
 
 use crate::{
-    placement::{Leaders, Nodes, next_transfer},
     raft_group::{META, RaftGroup},
+    view::{GroupFacts, NodeFacts, View},
+    voters::Nodes,
 };
 use baton_coordinator::types::ids::Millis;
 use baton_raft::{Condition, NodeId};
+use shares::{Leaders, next_transfer};
 use std::{cmp::Reverse, collections::BTreeMap};
 
 /// A leadership that should move.

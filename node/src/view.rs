@@ -1,6 +1,6 @@
 //! What one node knows about all nodes and Raft groups.
 
-use crate::{messages::status::Vitals, placement::Nodes, raft_group::RaftGroup};
+use crate::{messages::status::Vitals, raft_group::RaftGroup, voters::Nodes};
 use baton_raft::{Condition, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,27 +33,27 @@ pub struct GroupFacts {
 }
 
 impl View {
-    pub(super) fn vitals(&self, node: NodeId) -> Option<&Vitals> {
+    pub fn vitals(&self, node: NodeId) -> Option<&Vitals> {
         self.nodes.get(&node)?.vitals.as_ref()
     }
 
-    pub(super) fn voters(&self, group: RaftGroup) -> impl Iterator<Item = NodeId> + Clone {
+    pub fn voters(&self, group: RaftGroup) -> impl Iterator<Item = NodeId> + Clone {
         self.groups.get(&group).into_iter().flat_map(|facts| &facts.voters).copied()
     }
 
     /// What the two ends of a link report of it. A node cannot judge itself: it forgets its crashes,
     /// and cannot tell its own slow network from its peers'. So either end can call a link bad.
-    pub(super) fn link(&self, a: NodeId, b: NodeId) -> impl Iterator<Item = &Condition> {
+    pub fn link(&self, a: NodeId, b: NodeId) -> impl Iterator<Item = &Condition> {
         [(a, b), (b, a)].into_iter().filter_map(|(from, to)| self.vitals(from)?.links.get(&to))
     }
 
     /// Whether `count` voters are a quorum of the group.
-    pub(super) fn is_quorum(&self, group: RaftGroup, count: usize) -> bool {
+    pub fn is_quorum(&self, group: RaftGroup, count: usize) -> bool {
         2 * count > self.voters(group).count()
     }
 
     /// Whether a node has good links to enough of these voters to keep a leader lease.
-    pub(super) fn reaches_quorum(
+    pub fn reaches_quorum(
         &self,
         node: NodeId,
         group: RaftGroup,

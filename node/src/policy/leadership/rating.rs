@@ -1,13 +1,11 @@
 //! Rates a node for a Raft group, and says which reasons cost a leader its place.
 
-use super::{
-    reason::{BadLinks, Fitness, Reason},
-    view::View,
-};
+use super::reason::{BadLinks, Fitness, Reason};
 use crate::{
     messages::status::Sickness,
-    placement::Nodes,
     raft_group::{META, RaftGroup},
+    view::View,
+    voters::Nodes,
 };
 use baton_coordinator::types::ids::Millis;
 use baton_raft::{Condition, NodeId};

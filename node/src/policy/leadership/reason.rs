@@ -1,6 +1,6 @@
 //! How well a node could lead, and why not better.
 
-use crate::{messages::status::Sickness, placement::Nodes, raft_group::RaftGroup};
+use crate::{messages::status::Sickness, raft_group::RaftGroup, voters::Nodes};
 use baton_coordinator::types::ids::Millis;
 use baton_raft::NodeId;
 

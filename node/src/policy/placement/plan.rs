@@ -1,7 +1,7 @@
 //! The steps by which [`place`](super::place) improves a placement.
 
-use super::{Health, Hosts, Placement, Shards, VOTERS};
-use crate::raft_group::RaftGroup;
+use super::{Health, Hosts, Placement, Shards};
+use crate::{raft_group::RaftGroup, voters::VOTERS};
 use baton_raft::NodeId;
 use std::collections::BTreeMap;
 

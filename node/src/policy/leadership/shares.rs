@@ -1,7 +1,6 @@
 //! Evens out the leaderships of the shards.
 
-use super::Nodes;
-use crate::raft_group::RaftGroup;
+use crate::{raft_group::RaftGroup, voters::Nodes};
 use baton_raft::NodeId;
 use std::{
     cmp::Reverse,
