@@ -170,10 +170,7 @@ impl Backend for Node {
     fn leader_http(&self, group: Option<&GroupId>) -> Option<String> {
         match group {
             Some(group) => Node::leader_http(self, group),
-            None => {
-                let v = Node::cluster(self);
-                v.nodes.into_iter().find(|n| Some(n.id) == v.meta.leader)?.http
-            }
+            None => Node::meta_leader_http(self),
         }
     }
 

@@ -117,7 +117,9 @@ fn add_node(samples: &mut Samples, inner: &Inner) -> Result {
         "1 if this node can serve requests and has caught up with the others since it started.",
         u64::from(inner.ready().is_ok()),
     )?;
-    let alive = 1 + inner.other_nodes().filter(|node| inner.is_available(*node)).count();
+    let view = inner.view();
+    let running = view.others().filter_map(|(_, facts)| facts.current());
+    let alive = 1 + running.filter(|status| !status.draining).count();
     samples.gauge(
         "baton_nodes_alive",
         "Nodes that are alive and not draining, as seen by this node.",
@@ -159,7 +161,7 @@ fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
     samples.gauge(
         "baton_diverged_replicas",
         "Raft groups in which this node's data differs from a peer's, and no quorum agrees with it.",
-        inner.diverged_groups(inner.config.node).count(),
+        inner.view().own().diverged_groups().count(),
     )?;
     samples.gauge(
         "baton_clock_offset_seconds",

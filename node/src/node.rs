@@ -11,7 +11,7 @@ use crate::{
         status::{ClusterProblem, ClusterStatus, NodeProfile},
     },
     metrics::NodeMetrics,
-    raft_group::RaftGroup,
+    raft_group::{META, RaftGroup},
     read_budget::ReadBudget,
     reads::events::EventReader,
     replica::queue::{Outcome, ShardMessage},
@@ -294,6 +294,11 @@ impl Node {
     /// The HTTP address of the node that leads the group.
     pub fn leader_http(&self, group: &GroupId) -> Option<String> {
         self.0.leader_http(self.0.raft_group_of(group))
+    }
+
+    /// The HTTP address of the node that leads the meta group. None while that has no quorum.
+    pub fn meta_leader_http(&self) -> Option<String> {
+        self.0.leader_http(META).filter(|_| self.0.has_quorum(META))
     }
 
     /// Whether the node can serve requests. The error states why not.

@@ -6,5 +6,6 @@ pub mod inner;
 pub mod lag_cache;
 pub mod outages;
 pub mod pauses;
+pub mod peers;
 pub mod served_routes;
 pub mod work;

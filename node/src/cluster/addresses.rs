@@ -9,7 +9,6 @@
 
 use crate::{
     cluster::replicas::in_time,
-    locks::lock,
     raft_group::{META, RaftGroup},
     state::inner::Inner,
 };
@@ -41,9 +40,8 @@ pub async fn follow(inner: Arc<Inner>) {
 
 /// The new addresses of other nodes that running peers have reported.
 fn reported_moves(inner: &Inner) -> BTreeMap<NodeId, String> {
-    let peers = lock(&inner.peers);
-    let running = peers.values().filter(|peer| peer.is_alive(inner.now()));
-    let moves = running.flat_map(|peer| peer.status.details.moved_nodes.clone());
+    let running = inner.peers.current(inner.now()).into_values();
+    let moves = running.flat_map(|status| status.details.moved_nodes.clone());
     moves.filter(|(node, _)| *node != inner.config.node).collect()
 }
 

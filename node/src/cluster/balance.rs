@@ -36,7 +36,7 @@ impl Balancer {
         let is_new = self.is_cluster_new(inner, view);
         let was_due_since = mem::take(&mut self.due_since);
         let (shard, target) = view.next_balancing_move(this, |_| true)?;
-        if is_new && view.is_node_steady(target, inner.config.steady_ms) {
+        if is_new && view.is_node_steady(target) {
             return Some((shard, target));
         }
         for group in inner.shard_groups() {
@@ -61,9 +61,10 @@ impl Balancer {
             |raft_group| view.groups.get(&raft_group).is_some_and(|group| group.leader.is_some());
         if inner.now() < self.new_until && inner.shard_groups().all(has_leader) {
             // A node that has just started may be unfit for a moment, and get no shard yet.
-            let is_even = view.available().count() == view.nodes.len()
+            let working = view.working();
+            let is_even = working.len() == view.nodes.len()
                 && view.are_all_fit()
-                && view.available().all(|node| view.next_balancing_move(node, |_| true).is_none());
+                && working.iter().all(|node| view.next_balancing_move(*node, |_| true).is_none());
             let remaining_ms = if is_even { 0 } else { NEW_CLUSTER_MS };
             self.new_until = self.new_until.min(inner.now() + remaining_ms);
         }
@@ -72,7 +73,7 @@ impl Balancer {
 
     /// Whether this node has led a steady shard for longer than its longest session.
     fn is_due(&self, inner: &Inner, view: &View, group: RaftGroup) -> bool {
-        if inner.now() < self.paused_until || !view.is_steady(group, inner.config.steady_ms) {
+        if inner.now() < self.paused_until || !view.is_steady(group) {
             return false;
         }
         let shard = inner.shards[usize::from(group.shard())].shard();

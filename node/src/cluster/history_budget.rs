@@ -12,7 +12,8 @@ const WARNING_INTERVAL_MS: u64 = 3_600_000;
 impl Inner {
     /// Followers store what their leaders keep, so the node with the least memory sets the budget.
     pub fn history_budget(&self) -> u64 {
-        let memories = self.other_nodes().filter_map(|node| self.profile_of(node).memory);
+        let memories =
+            self.other_nodes().filter_map(|node| self.peer(node).status.details.profile.memory);
         memories.map(|m| history_budget(m.total_bytes)).fold(self.config.history_budget, u64::min)
     }
 

@@ -1,7 +1,7 @@
 //! Verification of peers in every handshake: a peer must belong to this cluster and have the data
 //! directory that is registered for its node id (`safety.md` 22).
 
-use crate::{locks::lock, raft_group::META, state::inner::Inner};
+use crate::{locks::lock, raft_group::META, state::inner::Inner, voters::is_majority};
 use baton_raft::{IdentityClaim, IdentityVerifier, NodeId};
 use std::{
     collections::BTreeMap,
@@ -100,7 +100,7 @@ impl IdentityVerifier for PeerVerifier {
             |peer| inner.config.peers.contains_key(peer) && !members.contains_key(peer);
         let count =
             refusals.keys().filter(|peer| voters.contains(peer) || is_stranger(*peer)).count();
-        if count * 2 > voters.len() {
+        if is_majority(count, voters.len()) {
             inner.fail(format!(
                 "{count} nodes refuse this node: {reason}. The data directory does not belong to \
                  node {} in this cluster: correct --data or --peers, or join under a new node id \

@@ -4,7 +4,10 @@
 //! wait for it or rely on it, so they call the functions here themselves.
 
 use crate::{
-    cluster::{balance::Balancer, pings::ping},
+    cluster::{
+        balance::Balancer,
+        pings::{ping, probed_view},
+    },
     locks::lock,
     messages::status::NodeStatus,
     policy::leadership::{Handover, Reason},
@@ -12,8 +15,6 @@ use crate::{
     view::View,
     voters::Nodes,
 };
-use baton_raft::NodeId;
-use futures_util::future::join_all;
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -31,7 +32,7 @@ pub async fn run(inner: Arc<Inner>, is_founder: bool) {
     let mut balancer = Balancer::new(is_founder);
     loop {
         inner.measure_work();
-        let view = inner.leadership_view();
+        let view = inner.view();
         set_campaigns(&inner, &view);
         // The watchdog acts for a stalled node, and a drain in progress for a draining one.
         if !inner.is_stalled()
@@ -96,7 +97,7 @@ async fn balance(inner: &Inner, balancer: &mut Balancer, view: &View) -> bool {
     let Some((group, to)) = balancer.next_move(inner, view) else { return false };
     // The successor may have stopped or begun to drain since its last status.
     if ping(inner, to, inner.own_status(), PING_TIMEOUT).await.is_none()
-        || balancer.next_move(inner, &inner.leadership_view()) != Some((group, to))
+        || balancer.next_move(inner, &inner.view()) != Some((group, to))
     {
         return false;
     }
@@ -115,17 +116,9 @@ async fn balance(inner: &Inner, balancer: &mut Balancer, view: &View) -> bool {
     false
 }
 
-/// Exchanges the status with all peers now, so that none transfers a leadership back. In the
-/// resulting view, a peer that has not answered is down.
+/// Exchanges the status with all peers now, so that none transfers a leadership back.
 pub async fn fresh_view(inner: &Inner, own: NodeStatus) -> View {
-    let peers: Vec<NodeId> = inner.other_nodes().collect();
-    let pings = peers.iter().map(|node| ping(inner, *node, own.clone(), PING_TIMEOUT));
-    let replies = join_all(pings).await;
-    let mut view = inner.leadership_view();
-    for (node, reply) in peers.iter().zip(replies) {
-        view.nodes.entry(*node).and_modify(|facts| facts.is_down |= reply.is_none());
-    }
-    view
+    probed_view(inner, &inner.other_nodes().collect(), own, PING_TIMEOUT).await
 }
 
 /// Transfers all leaderships, including that of the meta group. Long polls end when this node steps
@@ -160,7 +153,7 @@ pub async fn drain(inner: &Inner) {
 pub async fn reclaim_from_removed_nodes(inner: &Inner, cluster: &Nodes) {
     let leaders = inner.shard_groups().filter_map(|raft_group| inner.leader(raft_group));
     for removed in leaders.filter(|leader| !cluster.contains(leader)).collect::<Nodes>() {
-        let mut view = inner.leadership_view();
+        let mut view = inner.view();
         view.nodes.retain(|node, _| cluster.contains(node));
         for Handover { group, successors, .. } in view.handovers(removed) {
             let shard = group.shard();

@@ -55,7 +55,7 @@ async fn remove_if_moved(
         return Ok(());
     }
     // A diverged replica may hold the only copy of a write. Its term can even be the higher one.
-    let is_sound = inner.standing(inner.config.node, raft_group) == Standing::Sound;
+    let is_sound = inner.checksums(raft_group).standing() == Standing::Sound;
     if !is_sound || !raft.agrees_with(raft_group.0, leader).await || inner.hosts(raft_group) {
         return Ok(());
     }

@@ -1,8 +1,8 @@
-//! Carries out the placement: the leader of each shard gives it the voters that `placement.rs` names.
+//! Carries out the placement: the leader of each shard gives it the voters that the policy names.
 
 use crate::{
-    cluster::leaders::reclaim_from_removed_nodes, policy::placement::place, raft_group::META,
-    state::inner::Inner, voters::Nodes,
+    cluster::leaders::reclaim_from_removed_nodes, raft_group::META, state::inner::Inner,
+    voters::Nodes,
 };
 use baton_raft::{GroupHandle, NodeId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -34,8 +34,7 @@ pub async fn place_shards(inner: Arc<Inner>) {
         let mut nodes = meta.members();
         let Some(cluster) = meta.settled_voters() else { continue };
         nodes.retain(|node, _| cluster.contains(node));
-        let (shards, hosts) = inner.placement_facts(&cluster);
-        for (group, voters) in place(&shards, &hosts) {
+        for (group, voters) in inner.view().placement(&cluster) {
             let Some(shard) = inner.group(group).filter(|g| g.status().is_leader) else { continue };
             let mut nodes = nodes.clone();
             nodes.retain(|node, _| voters.contains(node));

@@ -73,7 +73,7 @@ fn report(inner: &Inner, stall: Option<String>) {
         None => return,
         Some(_) => {}
     }
-    leaders::set_campaigns(inner, &inner.leadership_view());
+    leaders::set_campaigns(inner, &inner.view());
 }
 
 /// Tells the peers why, and asks those that can work to take over.

@@ -3,11 +3,9 @@
 //! Nothing is repaired automatically, because the minority may have the acknowledged writes.
 
 use crate::{
-    locks::lock,
     raft_group::RaftGroup,
     replica::checksums::{ChecksumReport, Standing},
     state::inner::{Inner, Node},
-    voters::Nodes,
 };
 use baton_raft::NodeId;
 use std::collections::BTreeMap;
@@ -15,7 +13,7 @@ use std::collections::BTreeMap;
 impl Inner {
     pub fn checksum_reports(&self) -> BTreeMap<RaftGroup, ChecksumReport> {
         // A diverged replica is kept after its shard has moved.
-        let is_kept = |group| self.standing(self.config.node, group) != Standing::Sound;
+        let is_kept = |group| self.checksums(group).standing() != Standing::Sound;
         let hosted = self.raft_groups().filter(|group| self.hosts(*group) || is_kept(*group));
         hosted.filter_map(|group| Some((group, self.checksums(group).report()?))).collect()
     }
@@ -32,9 +30,7 @@ impl Inner {
 
     /// Takes the checksums in a peer's status, and takes outvoted replicas out of use.
     pub fn compare_checksums(&self, from: NodeId, reports: &BTreeMap<RaftGroup, ChecksumReport>) {
-        let now = self.now();
-        let alive: Nodes =
-            lock(&self.peers).iter().filter(|(_, p)| p.is_alive(now)).map(|(id, _)| *id).collect();
+        let running = self.peers.current(self.now());
         for raft_group in self.raft_groups() {
             let Some(group) = self.group(raft_group) else { continue };
             let voters = group.voters();
@@ -42,7 +38,7 @@ impl Inner {
                 let mut checksums = self.checksums(raft_group);
                 let before = checksums.standing();
                 checksums.receive(from, reports.get(&raft_group));
-                checksums.judge(&voters, |node| alive.contains(&node));
+                checksums.judge(&voters, |node| running.contains_key(&node));
                 (before, checksums.standing(), checksums.differing())
             };
             group.follow_verdicts(|raft_group| self.is_out_of_use(RaftGroup(raft_group)));
@@ -63,18 +59,6 @@ impl Inner {
                 "cannot mark this node's replica of {group} as outvoted: do not restart this node"
             );
         }
-    }
-
-    /// The Raft groups in which a node differs from a peer, and is not backed by a quorum.
-    pub fn diverged_groups(&self, node: NodeId) -> impl Iterator<Item = RaftGroup> {
-        self.raft_groups().filter(move |group| self.standing(node, *group) != Standing::Sound)
-    }
-
-    /// The same for people.
-    pub fn describe_divergence(&self, node: NodeId) -> Option<String> {
-        let groups: Vec<String> =
-            self.diverged_groups(node).map(|group| group.to_string()).collect();
-        (!groups.is_empty()).then(|| groups.join(", "))
     }
 }
 

@@ -1,33 +1,23 @@
-//! Whether this node is ready, and whether a quorum answers now for each Raft group.
+//! Follows whether a quorum answers for each Raft group, and whether this node has caught up.
 //!
 //! Metrics and the status of the cluster depend on the quorum: a leader that has lost its followers,
 //! and a follower that has lost its leader, keep their roles in Raft, but nothing can be decided.
-//!
-//! Readiness is about this node alone, because load balancers ask for it. What all nodes have in
-//! common must not remove all of them: a shard without a quorum, or full disks everywhere.
 
 use crate::{
     locks::lock,
-    messages::{peer::PeerRequest, status::Phase},
+    messages::peer::PeerRequest,
+    policy::readiness::START_MS,
     raft_group::{META, RaftGroup},
     state::{
-        inner::{Inner, PeerStatus},
+        inner::Inner,
         outages::{Outage, SHORTEST_MS},
     },
 };
 use baton_coordinator::types::ids::{GroupId, Millis};
-use baton_raft::NodeId;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use baton_raft::{GroupStatus, NodeId};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-const REMOVED: &str =
-    "this node was removed from the cluster: stop its process, and never start it again";
 const CHECK_INTERVAL: Duration = baton_raft::tick::TICK;
-/// Time for the first elections after a start. Only then a missing quorum is logged.
-const START_MS: Millis = 5_000;
 /// Checks between two reports of the same state of the disks. A group may have started meanwhile.
 const CHECKS_PER_REPORT: u64 = 10;
 
@@ -53,168 +43,41 @@ impl Inner {
 
     /// Whether the node can serve requests. The error states why not.
     pub fn ready(&self) -> Result<(), String> {
-        if let Some(f) = lock(&self.failure).clone() {
-            return Err(f);
-        }
-        if self.was_removed() {
-            return Err(REMOVED.into());
-        }
-        if let Some(reason) = self.outvoted_data() {
-            return Err(reason);
-        }
-        if let Some(stall) = self.stall()
-            && self.other_nodes().any(|node| self.is_available(node))
-        {
-            return Err(format!("this node is stalled: {stall}"));
-        }
-        if self.draining.load(Ordering::Acquire) {
-            return Err("this node is draining".into());
-        }
-        if self.gives_way()
-            && let Some(group) = self.group(META)
-        {
-            return Err(group.describe_full_disks());
-        }
-        if !self.quorum_answers(META)
-            && let Some(refusals) = self.config.raft.refusals.describe()
-        {
-            return Err(refusals);
-        }
-        if self.meta.image().cluster_id == 0 {
-            return Err("the cluster is forming, or this node is replaying its log".into());
-        }
-        if !self.registered.load(Ordering::Acquire) {
-            return Err("the data directory is not registered yet".into());
-        }
-        if !self.quorum_answers(META)
-            && let Some(reason) = self.missing_quorum()
-        {
-            return Err(reason);
-        }
-        // A node that is being added may not have started yet.
-        let voters = self.group(META).map(|g| g.status().voters).unwrap_or_default();
-        let others: Vec<NodeId> = self.other_nodes().filter(|n| voters.contains(n)).collect();
-        if !others.is_empty() && !others.iter().any(|node| self.answers(*node)) {
-            return Err("no other node is responding: repair the network between them".into());
-        }
-        self.missing_data().map_or(Ok(()), Err)
+        self.note_caught_up();
+        self.view().readiness()
     }
 
-    /// Why an outvoted node is not ready. It can forward the requests for a shard, so it stays
-    /// ready if no other node is better off.
-    fn outvoted_data(&self) -> Option<String> {
-        let group = self.raft_groups().find(|group| self.is_out_of_use(*group))?;
-        let is_sound = |node| self.raft_groups().all(|group| !self.is_outvoted(node, group));
-        let has_substitute = self.other_nodes().any(|n| self.is_available(n) && is_sound(n));
-        (group == META || has_substitute).then(|| {
-            format!(
-                "this node's replica of {group} has diverged: follow BatonReplicaDiverged in the \
-                 runbook"
-            )
-        })
-    }
-
-    /// What this node has to catch up with since its start. Until then, a restart of another node
-    /// could leave a shard without a quorum.
-    fn missing_data(&self) -> Option<String> {
-        let Some(since) = self.group(META)?.caught_up_for() else {
-            return Some("this node has not received all topics and settings yet".into());
-        };
-        let starts = since < Duration::from_millis(START_MS);
-        if !self.has_served_level() {
-            return Some("the cluster has not raised its feature level yet".into());
-        }
-        self.shard_groups().find_map(|group| {
-            let shard = group.shard();
-            let has_leader = self.has_quorum(group) || self.peers_know_quorum(group);
-            if has_leader && self.hosts(group) && !self.has_caught_up(group) {
-                Some(format!("this node has not received all data of shard {shard} yet"))
-            } else if !has_leader && starts {
-                Some(format!("shard {shard} has no leader yet: wait for its election"))
-            } else {
-                None
+    /// Notes the shards of which this node has had everything that their leader had.
+    fn note_caught_up(&self) {
+        for raft_group in self.shard_groups() {
+            if let Some(group) = self.group(raft_group)
+                && group.caught_up_for().is_none()
+                && self.is_level_with_peers(raft_group, &group.status())
+            {
+                group.note_caught_up();
             }
-        })
-    }
-
-    fn peers_know_quorum(&self, group: RaftGroup) -> bool {
-        let (now, peers) = (self.now(), lock(&self.peers));
-        let mut reports = peers.values().filter(|peer| peer.is_alive(now));
-        reports
-            .any(|peer| peer.status.hosted_shards.get(&group).is_some_and(|report| report.quorum))
-    }
-
-    /// Whether this node has had everything that the leader of a shard had, at some time since the
-    /// start.
-    fn has_caught_up(&self, raft_group: RaftGroup) -> bool {
-        let Some(group) = self.group(raft_group) else { return false };
-        if group.caught_up_for().is_some() {
-            return true;
         }
-        let status = group.status();
-        let is_level_with = |peer: &PeerStatus| {
-            status.last_applied
-                >= peer.status.hosted_shards.get(&raft_group).map_or(0, |r| r.applied)
+    }
+
+    fn is_level_with_peers(&self, group: RaftGroup, status: &GroupStatus) -> bool {
+        let applied_by = |node: NodeId| {
+            let (peer, _) = self.peers.last_status(node)?;
+            Some(peer.hosted_shards.get(&group).map_or(0, |report| report.applied))
         };
-        let has_all = self.quorum_answers(raft_group)
-            && self.leader(raft_group).is_some_and(|leader| {
-                let peers = lock(&self.peers);
-                if leader == self.config.node {
-                    // A node can be elected before it has applied its log.
-                    status.voters.iter().filter_map(|voter| peers.get(voter)).all(is_level_with)
-                } else {
-                    peers.get(&leader).is_some_and(is_level_with)
-                }
-            });
-        if has_all {
-            group.note_caught_up();
-        }
-        has_all
-    }
-
-    /// Whether this node was removed from the cluster. It learns that from the others: it receives
-    /// no log entries any more, and still counts itself among the voters.
-    pub fn was_removed(&self) -> bool {
-        let (this, now) = (self.config.node, self.now());
-        // Empty while the node joins.
-        let voters = self.group(META).map(|g| g.status().voters).unwrap_or_default();
-        if self.quorum_answers(META) || !voters.contains(&this) {
-            return false;
-        }
-        let peers = lock(&self.peers);
-        let mut members = peers
-            .values()
-            .filter(|p| p.is_alive(now) && p.status.phase == Phase::Member)
-            .peekable();
-        members.peek().is_some() && members.all(|p| !p.status.peers.contains(&this))
+        let needed = match self.leader(group).filter(|_| self.quorum_answers(group)) {
+            // A node can be elected before it has applied its log.
+            Some(leader) if leader == self.config.node => {
+                Some(status.voters.iter().copied().filter_map(applied_by).max().unwrap_or(0))
+            }
+            leader => leader.and_then(applied_by),
+        };
+        needed.is_some_and(|index| status.last_applied >= index)
     }
 
     /// Why requests fail, if the meta group or a shard has no quorum.
-    pub fn missing_quorum(&self) -> Option<String> {
-        if self.was_removed() {
-            return Some(REMOVED.into());
-        }
-        let mut missing = self.raft_groups().filter(|raft_group| !self.has_quorum(*raft_group));
-        let first = missing.next()?;
-        let more = missing.count();
-        let groups = match (first, more) {
-            (META, more) if more == usize::from(self.config.shards) => "any shard".into(),
-            (META, 0) => "the meta group".into(),
-            (META, more) => format!("the meta group and {more} shards"),
-            (raft_group, 0) => format!("shard {}", raft_group.shard()),
-            (raft_group, more) => format!("shard {} and {more} others", raft_group.shard()),
-        };
-        let silent: Vec<String> =
-            self.other_nodes().filter(|n| !self.answers(*n)).map(|n| n.to_string()).collect();
-        let action = if silent.is_empty() {
-            "wait for a leader to be elected".into()
-        } else {
-            format!(
-                "start the nodes that do not answer ({}), or repair the network between the nodes",
-                silent.join(", ")
-            )
-        };
-        Some(format!("no quorum answers for {groups}: {action}"))
+    fn missing_quorum(&self) -> Option<String> {
+        let has_all = self.raft_groups().all(|group| self.has_quorum(group));
+        if has_all { None } else { self.view().missing_quorum() }
     }
 
     /// Notes for each Raft group whether a quorum answers now.
@@ -270,12 +133,9 @@ impl DiskReports {
         if own != std::mem::replace(&mut self.own, own) {
             inner.status_wanted.notify_one();
         }
-        let answering: Vec<NodeId> = inner.other_nodes().filter(|n| inner.answers(*n)).collect();
-        let peers: BTreeMap<NodeId, bool> = {
-            let known = lock(&inner.peers);
-            let disk = |node| Some((node, known.get(&node)?.status.details.disk_full));
-            answering.into_iter().filter_map(disk).collect()
-        };
+        let answering = inner.other_nodes().filter(|node| inner.answers(*node));
+        let disk = |node| (node, inner.peer(node).status.details.disk_full);
+        let peers: BTreeMap<NodeId, bool> = answering.map(disk).collect();
         self.checks += 1;
         if peers == self.peers && !self.checks.is_multiple_of(CHECKS_PER_REPORT) {
             return;
@@ -294,6 +154,7 @@ pub async fn run_housekeeping(inner: Arc<Inner>) {
     let mut disks = DiskReports::default();
     let start = inner.now();
     let mut loss = Some(Loss { since: start, reported: false });
+    // Before the first elections, a missing quorum is not logged.
     let mut report_from = start + START_MS;
     loop {
         baton_raft::tick::sleep(CHECK_INTERVAL).await;
@@ -301,7 +162,7 @@ pub async fn run_housekeeping(inner: Arc<Inner>) {
         disks.update(&inner);
         inner.note_outages();
         inner.served_routes.expire(inner.now());
-        inner.shard_groups().for_each(|group| _ = inner.has_caught_up(group));
+        inner.note_caught_up();
         match (inner.missing_quorum(), &mut loss) {
             (None, _) => {
                 if let Some(Loss { since, reported: true }) = loss.take() {

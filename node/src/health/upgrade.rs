@@ -10,9 +10,9 @@
 //! goes to that level without the wait, and without the nodes that are down.
 
 use crate::{
-    locks::lock,
     raft_group::META,
     state::inner::{Inner, Node},
+    voters::is_majority,
 };
 use baton_coordinator::types::{encoding::FeatureLevel, ids::Millis, topics::MetaCommand};
 use baton_raft::NodeId;
@@ -149,7 +149,7 @@ async fn reach_served_level(node: &Node) -> Result<(), String> {
         let supporters = voters.iter().filter(|voter| levels.contains_key(voter)).count();
         match common_level(inner, wall_ms) {
             Some((level, since)) if window_end(since) <= wall_ms => raise(node, level).await,
-            _ if has_waited && 2 * supporters > voters.len() => {
+            _ if has_waited && is_majority(supporters, voters.len()) => {
                 raise(node, FeatureLevel::OLDEST_SERVED).await
             }
             _ => {}
@@ -168,9 +168,8 @@ pub fn describe_old_peer(peer: NodeId) -> String {
 
 /// The newest feature level of this node, and of each peer that has reported recently.
 fn reported_levels(inner: &Inner) -> BTreeMap<NodeId, FeatureLevel> {
-    let (now, peers) = (inner.now(), lock(&inner.peers));
-    let running = peers.iter().filter(|(_, peer)| peer.is_alive(now));
-    let levels = running.map(|(node, peer)| (*node, peer.status.newest_level));
+    let running = inner.peers.current(inner.now()).into_iter();
+    let levels = running.map(|(node, status)| (node, status.newest_level));
     levels.chain([(inner.config.node, newest_level())]).collect()
 }
 
@@ -182,11 +181,10 @@ fn window_end(since: u64) -> u64 {
 /// The newest feature level that all nodes support, and the Unix time since which the last of them
 /// does; `now` if a node does not report it. None if a peer has not reported its level recently.
 fn common_level(inner: &Inner, now: u64) -> Option<(FeatureLevel, u64)> {
-    let at = inner.now();
-    let peers = lock(&inner.peers);
+    let running = inner.peers.current(inner.now());
     let own = (newest_level(), newest_level_since_ms(inner).unwrap_or(now));
     inner.other_nodes().try_fold(own, |(level, since), node| {
-        let status = &peers.get(&node).filter(|p| p.is_alive(at))?.status;
+        let status = running.get(&node)?;
         let peer_since = status.details.newest_level_since_ms.unwrap_or(now);
         Some((level.min(status.newest_level), since.max(peer_since)))
     })

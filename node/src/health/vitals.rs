@@ -1,4 +1,4 @@
-//! Measures this node's work, and gathers the facts that the leadership policy reads.
+//! Measures this node's work, for the leadership policy.
 //!
 //! Nothing here takes a shard's lock, because the stall watchdog needs these facts too.
 
@@ -6,22 +6,13 @@ use crate::{
     locks::lock,
     messages::status::Vitals,
     raft_group::{META, RaftGroup},
-    replica::checksums::Standing,
-    state::{
-        inner::{Inner, PeerStatus},
-        work::Sample,
-    },
-    view::{GroupFacts, NodeFacts, View},
+    state::{inner::Inner, work::Sample},
     voters::VOTERS,
 };
 use baton_coordinator::types::ids::Millis;
 use baton_raft::NodeId;
 use futures_util::future::join_all;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 /// A node that has failed to commit must deliver this much in this time before it leads again.
 const PROBE_BYTES: usize = 1 << 20;
@@ -53,14 +44,13 @@ impl Inner {
             let (committed, last) = (status.committed, status.last_log);
             return Some(Sample::Leader { committed, last, time_to_deliver_ms });
         }
-        let peers = lock(&self.peers);
-        let leader = peers.get(&status.leader?)?;
+        let (leader, reported_at) = self.peers.last_status(status.leader?)?;
         // Nodes do not report their position in the meta group.
-        let report = leader.status.hosted_shards.get(&raft_group);
+        let report = leader.hosted_shards.get(&raft_group);
         Some(Sample::Follower {
             applied: status.last_applied,
             applied_by_leader: report.map_or(0, |report| report.applied),
-            reported_at: leader.received,
+            reported_at,
         })
     }
 
@@ -87,63 +77,6 @@ impl Inner {
             is_new: work.is_new(now),
             upstream: work.upstream(now),
         })
-    }
-
-    pub fn leadership_view(&self) -> View {
-        let (members, now) = (self.nodes(), self.now());
-        let mut nodes: BTreeMap<NodeId, NodeFacts> = {
-            let peers = lock(&self.peers);
-            members.keys().map(|node| (*node, peer_facts(peers.get(node), now))).collect()
-        };
-        let own = NodeFacts {
-            is_down: false,
-            is_removed: !members.contains_key(&self.config.node),
-            is_draining: self.draining.load(Ordering::Acquire),
-            is_stalled: self.is_stalled(),
-            is_disk_full: { lock(&self.work).has_disk_stayed_full(now) },
-            outvoted: self.raft_groups().filter(|group| self.is_out_of_use(*group)).collect(),
-            vitals: self.own_vitals(),
-        };
-        nodes.insert(self.config.node, own);
-        View {
-            nodes,
-            groups: self.raft_groups().map(|group| (group, self.group_facts(group))).collect(),
-        }
-    }
-
-    fn group_facts(&self, raft_group: RaftGroup) -> GroupFacts {
-        let this = self.config.node;
-        // An outvoted node has no report of its own, but must know what it leads.
-        let (leader, voters, ready) = match self.group(raft_group).filter(|g| g.status().is_leader)
-        {
-            Some(group) => (Some(this), group.voters(), group.ready_voters()),
-            None => {
-                let report = self.report(raft_group);
-                (
-                    self.leader(raft_group).filter(|leader| *leader != this),
-                    report.voters,
-                    report.ready,
-                )
-            }
-        };
-        GroupFacts { leader, are_voters_ready: ready.as_ref() == Some(&voters), voters }
-    }
-}
-
-fn peer_facts(peer: Option<&PeerStatus>, now: Millis) -> NodeFacts {
-    let Some(peer) = peer.filter(|peer| peer.is_alive(now)) else {
-        return NodeFacts { is_down: true, ..NodeFacts::default() };
-    };
-    let details = &peer.status.details;
-    let outvoted = details.checksums.iter().filter(|(_, c)| c.standing == Standing::Outvoted);
-    NodeFacts {
-        is_down: peer.is_unreachable,
-        is_removed: false,
-        is_draining: peer.status.draining,
-        is_stalled: details.stall.is_some(),
-        is_disk_full: details.disk_full,
-        outvoted: outvoted.map(|(group, _)| *group).collect(),
-        vitals: details.vitals.as_deref().cloned(),
     }
 }
 

@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How far a node is in joining or forming a cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Phase {
     /// The data directory is empty. The node asks its peers whether a cluster exists, and runs no
     /// Raft group.
+    #[default]
     Asking,
     /// No peer knows of a cluster. The Raft groups of the node run but have no voters yet.
     Forming,
@@ -26,7 +27,7 @@ pub enum Phase {
 }
 
 /// The status that a node reports to its peers.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub http: String,
     pub phase: Phase,
@@ -56,6 +57,9 @@ pub struct NodeDetails {
     pub peer_address: String,
     /// The disk of the node is full.
     pub disk_full: bool,
+    /// The node accepts no leaderships, although nobody has drained it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub gives_way: bool,
     /// Groups of the shards that the node leads, with partitions that are stalled because their
     /// members are silent. Only the leader knows them.
     pub silent_groups: BTreeMap<GroupId, Silence>,

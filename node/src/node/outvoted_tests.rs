@@ -174,10 +174,7 @@ async fn outvoted_replicas_stay_out_of_use_and_the_cluster_continues() {
             let (at, group) = (usize::from(shard), RaftGroup::of(shard));
             if restarts {
                 hosts[at].restart().await;
-                assert_eq!(
-                    hosts[at].node.0.describe_divergence(at as u64 + 1),
-                    Some(group.to_string())
-                );
+                assert_eq!(hosts[at].node.cluster().nodes[at].divergence, Some(group.to_string()));
             }
             let (host, sound) = (&hosts[at], &hosts[2].node.0);
             for n in 0..MANY {
@@ -185,7 +182,7 @@ async fn outvoted_replicas_stay_out_of_use_and_the_cluster_continues() {
             }
             host.wait_for_routes(shard, 2 + round * MANY).await;
             let is_reported =
-                async || sound.standing(host.config.node, group) == Standing::Outvoted;
+                async || sound.peer(host.config.node).standing(group) == Standing::Outvoted;
             eventually_async("the sound node knows the verdict", is_reported).await;
             let is_unready = async || host.node.ready().is_err_and(|why| why.contains("diverged"));
             eventually_async("the node is not ready", is_unready).await;

@@ -18,11 +18,10 @@ mod tests;
 pub use reason::{Fitness, Reason};
 
 use crate::{
-    raft_group::{META, RaftGroup},
-    view::{GroupFacts, NodeFacts, View},
-    voters::Nodes,
+    raft_group::RaftGroup,
+    view::{Contact, GroupFacts, View},
+    voters::is_majority,
 };
-use baton_coordinator::types::ids::Millis;
 use baton_raft::{Condition, NodeId};
 use shares::{Leaders, next_transfer};
 use std::{cmp::Reverse, collections::BTreeMap};
@@ -86,7 +85,7 @@ impl View {
         may_move: impl Fn(RaftGroup) -> bool,
     ) -> Option<(RaftGroup, NodeId)> {
         let mut leaders = Leaders::new();
-        for (&group, facts) in self.groups.iter().filter(|(group, _)| **group != META) {
+        for (group, facts) in self.shards() {
             let Some(current) = facts.leader else { continue };
             let least = self.fitness(current, group).max(Fitness::Poor);
             let mut targets = facts.voters.clone();
@@ -98,17 +97,18 @@ impl View {
             }
             leaders.insert(group, (current, targets));
         }
-        let available: Nodes = self.available().collect();
-        available.contains(&leader).then(|| next_transfer(&leaders, &available, leader))?
+        let working = self.working();
+        working.contains(&leader).then(|| next_transfer(&leaders, &working, leader))?
     }
 
-    /// Whether all voters of a group are up to date, and have been steady for `ms`. A transfer that
-    /// involves a sick node can leave the group without a leader.
-    pub fn is_steady(&self, group: RaftGroup, ms: Millis) -> bool {
-        let Some(GroupFacts { voters, are_voters_ready, .. }) = self.groups.get(&group) else {
+    /// Whether all voters of a group are up to date, and have been steady. A transfer that involves
+    /// a sick node can leave the group without a leader.
+    pub fn is_steady(&self, group: RaftGroup) -> bool {
+        let Some(GroupFacts { voters, ready, .. }) = self.groups.get(&group) else {
             return false;
         };
-        *are_voters_ready
+        let ms = self.steady_ms;
+        ready.as_ref() == Some(voters)
             && voters.iter().filter_map(|node| self.vitals(*node)).all(|vitals| {
                 let links = voters.iter().filter_map(|node| vitals.links.get(node));
                 vitals.has_meta_leader
@@ -117,33 +117,24 @@ impl View {
             })
     }
 
-    /// Whether a node has been steady for `ms`, or all its life if it is new. Its links must be
-    /// steady to most running nodes, because one sick peer does not make it unsteady.
-    pub fn is_node_steady(&self, node: NodeId, ms: Millis) -> bool {
-        let Some(vitals) = self.vitals(node).filter(|_| self.available().any(|n| n == node)) else {
-            return false;
-        };
-        let ms = if vitals.is_new { 0 } else { ms };
+    /// Whether a node has been steady for long enough, or all its life if it is new. Its links must
+    /// be steady to most running nodes, because one sick peer does not make it unsteady.
+    pub fn is_node_steady(&self, node: NodeId) -> bool {
+        let running = || self.nodes.iter().filter(|(_, facts)| facts.contact >= Contact::Late);
+        let is_usable = self.working().contains(&node) && running().any(|(id, _)| *id == node);
+        let Some(vitals) = self.vitals(node).filter(|_| is_usable) else { return false };
+        let ms = if vitals.is_new { 0 } else { self.steady_ms };
         let is_steady = |part: &Condition| !part.is_poor && part.steady_ms >= ms;
-        let running = || self.nodes.iter().filter(|(_, facts)| !facts.is_down);
         let reached = running().filter(|(peer, _)| self.link(node, **peer).all(is_steady));
         vitals.has_meta_leader
             && is_steady(&vitals.disk)
             && vitals.failed_write.is_none_or(|failed| failed.cleared_ms_ago >= Some(ms))
-            && 2 * reached.count() > running().count()
+            && is_majority(reached.count(), running().count())
     }
 
     /// Whether nothing speaks against any voter of any group.
     pub fn are_all_fit(&self) -> bool {
         let is_fit = |group| self.voters(group).all(|n| self.fitness(n, group) == Fitness::Fit);
         self.groups.keys().copied().all(is_fit)
-    }
-
-    /// The nodes that count when leaderships are shared out.
-    pub fn available(&self) -> impl Iterator<Item = NodeId> {
-        let is_available = |facts: &NodeFacts| {
-            !(facts.is_down || facts.is_removed || facts.is_stalled || facts.is_draining)
-        };
-        self.nodes.iter().filter(move |(_, facts)| is_available(facts)).map(|(node, _)| *node)
     }
 }

@@ -8,7 +8,12 @@ mod plan;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 
-use crate::{messages::status::ShardSize, raft_group::RaftGroup, voters::Nodes};
+use crate::{
+    messages::status::ShardSize,
+    raft_group::RaftGroup,
+    view::{GroupFacts, NodeState, View},
+    voters::Nodes,
+};
 use baton_raft::NodeId;
 use plan::Plan;
 use std::collections::BTreeMap;
@@ -65,6 +70,52 @@ pub struct ShardFacts {
     pub size: ShardSize,
 }
 
+impl View {
+    /// The voters that each shard should have among the nodes of `cluster`. Shards that no running
+    /// node reports are missing.
+    pub fn placement(&self, cluster: &Nodes) -> Placement {
+        place(&self.shard_facts(), &self.hosts(cluster))
+    }
+
+    pub(super) fn shard_facts(&self) -> Shards {
+        let known = self.shards().filter(|(_, facts)| !facts.voters.is_empty());
+        let shard = |(group, facts): (RaftGroup, &GroupFacts)| {
+            let size = self.size(group).unwrap_or_default();
+            (
+                group,
+                ShardFacts { voters: facts.voters.clone(), members: facts.members.clone(), size },
+            )
+        };
+        known.map(shard).collect()
+    }
+
+    pub(super) fn hosts(&self, cluster: &Nodes) -> Hosts {
+        cluster.iter().map(|node| (*node, self.host(*node))).collect()
+    }
+
+    fn host(&self, node: NodeId) -> Host {
+        let health = match self.state(node) {
+            NodeState::Lost => Health::Lost,
+            NodeState::Down | NodeState::CannotStore => Health::Failing,
+            NodeState::Working if self.is_node_steady(node) => Health::Steady,
+            NodeState::Draining | NodeState::Working => Health::Unsteady,
+        };
+        let Some(facts) = self.nodes.get(&node) else { return Host { health, ..Host::default() } };
+        let Some(hosting) = facts.hosting() else { return Host { health, ..Host::default() } };
+        let is_current = facts.current().is_some();
+        Host {
+            health,
+            zone: hosting.zone.clone(),
+            budget_bytes: hosting
+                .state_budget
+                .total_bytes
+                .saturating_sub(self.local.metadata_bytes),
+            disk_bytes: hosting.spare_disk_bytes.unwrap_or(u64::MAX),
+            silent_peers: if is_current { hosting.silent_peers.clone() } else { Nodes::new() },
+        }
+    }
+}
+
 /// The voters that each shard should have, with few changes. No goal is pursued at the cost of an
 /// earlier one:
 ///
@@ -72,7 +123,7 @@ pub struct ShardFacts {
 /// 2. *Spread:* as many zones as possible.
 /// 3. *Room:* no node is over its state budget.
 /// 4. *Even counts* of replicas.
-pub fn place(shards: &Shards, hosts: &Hosts) -> Placement {
+pub(super) fn place(shards: &Shards, hosts: &Hosts) -> Placement {
     let mut plan = Plan::new(shards, hosts);
     shards.keys().for_each(|group| plan.restore_redundancy(*group));
     shards.keys().for_each(|group| plan.spread(*group));

@@ -55,9 +55,11 @@ impl Inner {
         let mut nodes: Vec<_> = self.other_nodes().collect();
         nodes.sort_by_key(|node| !self.answers(*node));
         for node in nodes {
-            let reported = self.reported_shards(node);
+            let peer = self.peer(node);
+            let Some(status) = peer.current() else { continue };
+            let is_hosted = |shard: u16| status.hosted_shards.contains_key(&RaftGroup::of(shard));
             let asked: BTreeMap<u16, ShardQuery> =
-                queries.clone().into_iter().filter(|(s, _)| reported.contains(s)).collect();
+                queries.clone().into_iter().filter(|(s, _)| is_hosted(*s)).collect();
             if asked.is_empty() {
                 continue;
             }
@@ -363,9 +365,8 @@ impl Inner {
         field: fn(&NodeDetails) -> &BTreeMap<GroupId, T>,
     ) -> BTreeMap<GroupId, T> {
         let Some(leader) = self.report(RaftGroup::of(shard)).leader else { return BTreeMap::new() };
-        let (now, peers) = (self.now(), lock(&self.peers));
-        let leader = peers.get(&leader).filter(|p| p.is_alive(now));
-        let groups = leader.into_iter().flat_map(|p| field(&p.status.details));
+        let leader = self.peer(leader);
+        let groups = leader.current().into_iter().flat_map(|status| field(&status.details));
         groups
             .filter(|(id, _)| shard_of(id, self.config.shards) == shard)
             .map(|(id, report)| (id.clone(), report.clone()))

@@ -3,7 +3,7 @@
 //! They cover the raw bytes of the applied entries. Nothing is encoded again, so different versions
 //! agree.
 
-use crate::voters::Nodes;
+use crate::voters::{Nodes, is_majority};
 use baton_coordinator::types::{encoding::FeatureLevel, ids::Term};
 use baton_raft::{CheckpointReader, NodeId};
 use crc32c::crc32c_append;
@@ -194,7 +194,7 @@ impl Checksums {
     /// Decides the standing of this replica among the voters.
     pub fn judge(&mut self, voters: &Nodes, is_alive: impl Fn(NodeId) -> bool) {
         self.peers.retain(|node, _| voters.contains(node));
-        let is_quorum = |others: usize| others + 1 > voters.len() / 2;
+        let is_quorum = |others: usize| is_majority(others + 1, voters.len());
         let differing = self.differing();
         let opposes = |node: &&NodeId| differing.contains_key(node) && is_alive(**node);
         let is_outvoted = self.compared(false).any(|(node, _, report)| {

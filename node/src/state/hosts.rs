@@ -5,19 +5,14 @@
 
 use crate::{
     locks::lock,
-    messages::status::ShardReport,
+    messages::status::{NodeStatus, ShardReport},
     raft_group::{META, RaftGroup},
-    replica::checksums::Standing,
-    state::inner::{Inner, Node, PeerStatus},
-    voters::Nodes,
+    state::inner::{Inner, Node},
+    view::Contact,
 };
 use baton_coordinator::types::ids::{GroupId, Millis, Term};
 use baton_raft::NodeId;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::atomic::Ordering,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 impl Inner {
     /// Whether this node has the current data of a Raft group. An outvoted shard counts as
@@ -43,7 +38,7 @@ impl Inner {
         }
     }
 
-    fn own_report(&self, raft_group: RaftGroup) -> ShardReport {
+    pub fn own_report(&self, raft_group: RaftGroup) -> ShardReport {
         let Some(group) = self.group(raft_group) else { return ShardReport::default() };
         let status = group.status();
         ShardReport {
@@ -61,43 +56,7 @@ impl Inner {
 
     /// The report of the leader with the newest term, or of another node that hosts the shard.
     pub fn peer_report(&self, group: RaftGroup) -> Option<ShardReport> {
-        let (now, peers) = (self.now(), lock(&self.peers));
-        let reports = peers.iter().filter(|(_, peer)| peer.is_alive(now));
-        let reports = reports.filter_map(|(node, peer)| {
-            let report = peer.status.hosted_shards.get(&group)?;
-            let leads = peer.answers && report.quorum && report.leader == Some(*node);
-            Some((leads, report.term, report))
-        });
-        reports.max_by_key(|(leads, term, _)| (*leads, *term)).map(|(.., report)| report.clone())
-    }
-
-    /// How many more nodes can fail while every shard keeps a quorum. None: some shard has none.
-    pub fn spare_nodes(&self) -> Option<u64> {
-        let spare = |group| {
-            let report = self.report(group);
-            let ready = self.working_voters(group, &report).len();
-            report.quorum.then_some(ready.saturating_sub(report.voters.len() / 2 + 1) as u64)
-        };
-        self.raft_groups().map(spare).min()?
-    }
-
-    /// The voters with which a Raft group could go on.
-    pub fn working_voters(&self, group: RaftGroup, report: &ShardReport) -> Nodes {
-        let answers = |node: &NodeId| *node == self.config.node || self.answers(*node);
-        let is_working = |node: &NodeId| {
-            report.ready.as_ref().map_or_else(|| answers(node), |ready| ready.contains(node))
-                && self.can_store(*node)
-                && self.standing(*node, group) == Standing::Sound
-        };
-        report.voters.iter().copied().filter(is_working).collect()
-    }
-
-    /// A node that is stalled, or whose disk is full, takes no entries although it answers.
-    pub fn can_store(&self, node: NodeId) -> bool {
-        if node == self.config.node {
-            return !self.is_disk_full() && !self.is_stalled();
-        }
-        lock(&self.peers).get(&node).is_none_or(|p| p.status.details.can_store())
+        self.peers.report(group, self.now())
     }
 
     /// What this node reports to its peers, by Raft group.
@@ -106,18 +65,9 @@ impl Inner {
         hosted.map(|group| (group, self.own_report(group))).collect()
     }
 
-    /// The shards (from 0) that a peer hosts.
-    pub fn reported_shards(&self, node: NodeId) -> BTreeSet<u16> {
-        let (now, peers) = (self.now(), lock(&self.peers));
-        let peer = peers.get(&node).filter(|peer| peer.is_alive(now));
-        peer.map_or_else(BTreeSet::new, |p| {
-            p.status.hosted_shards.keys().map(|group| group.shard()).collect()
-        })
-    }
-
     /// Notes which shards have moved to or away from this node, from the report of their leaders.
-    pub fn follow_moves(&self, from: NodeId, peer: &PeerStatus) {
-        for (group, report) in &peer.status.hosted_shards {
+    pub fn follow_moves(&self, from: NodeId, status: &NodeStatus) {
+        for (group, report) in &status.hosted_shards {
             if let Some(shard) = self.shards.get(usize::from(group.shard()))
                 && report.quorum
                 && report.leader == Some(from)
@@ -167,29 +117,9 @@ impl Inner {
         self.group(group).and_then(|g| g.quorum_age()).is_some_and(|age| age <= limit)
     }
 
-    /// Whether a peer has answered the last status. Sooner than `is_alive`, but not reliable.
+    /// Whether a peer has answered the last status.
     pub fn answers(&self, peer: NodeId) -> bool {
-        let now = self.now();
-        lock(&self.peers).get(&peer).is_some_and(|p| p.answers && p.is_alive(now))
-    }
-
-    pub fn is_alive(&self, node: NodeId) -> bool {
-        let now = self.now();
-        node == self.config.node || lock(&self.peers).get(&node).is_some_and(|p| p.is_alive(now))
-    }
-
-    /// Whether a node is alive and accepts leaderships.
-    pub fn is_available(&self, node: NodeId) -> bool {
-        if node == self.config.node {
-            return !self.draining.load(Ordering::Acquire) && !self.is_stalled();
-        }
-        let now = self.now();
-        lock(&self.peers).get(&node).is_some_and(|p| p.is_alive(now) && !p.status.draining)
-    }
-
-    /// Whether other nodes must not transfer leaderships to this one.
-    pub fn refuses_leaderships(&self) -> bool {
-        self.draining.load(Ordering::Acquire) || self.gives_way() || self.is_stalled()
+        self.peer(peer).contact == Contact::Answering
     }
 
     /// Whether the disk of this node is full and others, which have space, should lead its groups.

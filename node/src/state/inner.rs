@@ -3,7 +3,7 @@
 use crate::{
     config::NodeConfig,
     locks::lock,
-    messages::status::{ClusterProblem, NodeProfile, NodeStatus},
+    messages::status::{ClusterProblem, NodeProfile},
     raft_group::{META, RaftGroup},
     read_budget::ReadBudget,
     replica::{
@@ -14,9 +14,10 @@ use crate::{
         state_machine::{SharedMetadata, SharedShard},
     },
     state::{
-        lag_cache::LagCache, outages::Outages, pauses::Pauses, served_routes::ServedRoutes,
-        work::Work,
+        lag_cache::LagCache, outages::Outages, pauses::Pauses, peers::Peers,
+        served_routes::ServedRoutes, work::Work,
     },
+    view::NodeFacts,
 };
 use baton_coordinator::{
     command::Stalls,
@@ -45,22 +46,6 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// The last status that a peer sent.
-#[derive(Clone, Debug)]
-pub struct PeerStatus {
-    pub status: NodeStatus,
-    /// When the peer had last answered this node at the arrival, on this node's clock. 0: never.
-    pub at: Millis,
-    /// The same for the last status in which it could store entries.
-    pub worked_at: Millis,
-    /// When the status arrived.
-    pub received: Millis,
-    /// False if the peer has not answered the last status of this node.
-    pub answers: bool,
-    /// True if the last status could not even be delivered, as when the peer's port is closed.
-    pub is_unreachable: bool,
-}
-
 /// The last search for groups that need attention, which all event streams share.
 #[derive(Default)]
 pub struct GroupProblems {
@@ -87,7 +72,7 @@ pub struct Inner {
     /// The tickets that this node has issued as the leader of the meta group.
     pub meta_tickets: tokio::sync::Mutex<ChangeTickets>,
     pub shards: Vec<Arc<SharedShard>>,
-    pub peers: Mutex<BTreeMap<NodeId, PeerStatus>>,
+    pub peers: Peers,
     /// The Raft groups of this node run.
     pub formed: AtomicBool,
     pub draining: AtomicBool,
@@ -146,7 +131,7 @@ impl Inner {
             meta,
             meta_tickets: tokio::sync::Mutex::default(),
             shards,
-            peers: Mutex::default(),
+            peers: Peers::new(config.clock.mono_ms()),
             formed: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
@@ -233,11 +218,16 @@ impl Inner {
         self.group(group).is_some_and(|g| g.status().is_leader)
     }
 
+    /// What this node knows about another one.
+    pub fn peer(&self, node: NodeId) -> NodeFacts {
+        self.peers.facts(node, self.now())
+    }
+
     pub fn http(&self, node: NodeId) -> Option<String> {
         if node == self.config.node {
             Some(self.config.http_advertise.clone())
         } else {
-            lock(&self.peers).get(&node).map(|p| p.status.http.clone())
+            self.peers.last_status(node).map(|(status, _)| status.http.clone())
         }
     }
 
@@ -251,16 +241,6 @@ impl Inner {
         lock(shard.map_or(&self.meta.checksums, |shard| &shard.checksums))
     }
 
-    /// What a node has last concluded about its replica of a Raft group, even if it is dead now.
-    pub fn standing(&self, node: NodeId, group: RaftGroup) -> Standing {
-        if node == self.config.node {
-            return self.checksums(group).standing();
-        }
-        let peers = lock(&self.peers);
-        let report = peers.get(&node).and_then(|peer| peer.status.details.checksums.get(&group));
-        report.map_or(Standing::Sound, |report| report.standing)
-    }
-
     /// Whether this node's replica of a Raft group is outvoted, so that nothing may read it.
     pub fn is_out_of_use(&self, group: RaftGroup) -> bool {
         self.checksums(group).standing() == Standing::Outvoted
@@ -268,7 +248,10 @@ impl Inner {
 
     /// Whether a node must not lead a Raft group. Every shard depends on the metadata.
     pub fn is_outvoted(&self, node: NodeId, group: RaftGroup) -> bool {
-        [META, group].into_iter().any(|group| self.standing(node, group) == Standing::Outvoted)
+        if node == self.config.node {
+            return self.is_out_of_use(META) || self.is_out_of_use(group);
+        }
+        self.peer(node).is_outvoted(group)
     }
 
     /// Why this node makes no progress.
@@ -310,19 +293,10 @@ pub struct Node(pub(crate) Arc<Inner>);
 /// Answers the call of another node's gateway. `None`: nothing was executed.
 pub type GatewayHandler = Box<dyn Fn(Vec<u8>) -> BoxFuture<'static, Option<Vec<u8>>> + Send + Sync>;
 
-/// A peer counts as alive for this long after it has last answered this node.
-pub const ALIVE_MS: Millis = 3_000;
-
-impl PeerStatus {
-    pub fn is_alive(&self, now: Millis) -> bool {
-        self.at > 0 && now < self.at + ALIVE_MS
-    }
-}
-
 impl Node {
     /// Whether this node cannot connect to a peer. A crashed peer still counts as alive for a while.
     pub fn is_unreachable(&self, peer: NodeId) -> bool {
-        lock(&self.0.peers).get(&peer).is_some_and(|p| p.is_unreachable)
+        self.0.peers.is_unreachable(peer)
     }
 
     /// Returns when a peer has become unreachable. Only one task may wait for this.

@@ -31,7 +31,7 @@ pub const MODULES: &[(&str, &[&str], Layers)] = &[
         "node",
         &["state"],
         &[
-            &["freshness", "lag_cache", "outages", "pauses", "served_routes"],
+            &["freshness", "lag_cache", "outages", "pauses", "peers", "served_routes"],
             &["work"],
             &["inner"],
             &["hosts"],
@@ -46,11 +46,16 @@ pub const MODULES: &[(&str, &[&str], Layers)] = &[
         "node",
         &["health"],
         &[
-            &["clocks", "divergence", "principals", "quorum", "upgrade", "vitals"],
-            &["hosting"],
-            &["zones"],
+            &["clocks", "divergence", "hosting", "principals", "upgrade", "vitals"],
             &["status"],
+            &["gather"],
+            &["cluster_status", "quorum"],
         ],
+    ),
+    (
+        "node",
+        &["policy"],
+        &[&["leadership", "zones"], &["placement", "readiness"], &["membership"]],
     ),
     ("node", &["cluster"], CLUSTER_LAYERS),
     (

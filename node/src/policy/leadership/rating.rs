@@ -3,8 +3,8 @@
 use super::reason::{BadLinks, Fitness, Reason};
 use crate::{
     messages::status::Sickness,
-    raft_group::{META, RaftGroup},
-    view::View,
+    raft_group::RaftGroup,
+    view::{Contact, NodeFacts, View},
     voters::Nodes,
 };
 use baton_coordinator::types::ids::Millis;
@@ -103,19 +103,21 @@ impl View {
     /// The reasons that concern one group, or that depend on its other voters.
     fn group_reasons(&self, node: NodeId, group: RaftGroup) -> Vec<Reason> {
         let Some(facts) = self.nodes.get(&node) else { return vec![Reason::Removed] };
-        let vitals = facts.vitals.as_ref();
-        let is_outvoted = [META, group].iter().any(|group| facts.outvoted.contains(group));
+        let vitals = facts.vitals();
+        let details = &facts.status.details;
+        let awaits_news = node == self.this && self.local.has_disk_just_filled;
+        let lacks_space = details.disk_full && !awaits_news && self.has_quorum_with_space(group);
         let is_cut_off = !self.reaches_quorum(node, group, self.voters(group));
         let mut links = self.voters(group).flat_map(|voter| self.link(node, voter));
         let is_slow = is_cut_off && links.any(|link| link.slow_ms.is_some());
         let all = [
-            (facts.is_down, Reason::Down),
-            (facts.is_stalled, Reason::Stalled),
-            (is_outvoted, Reason::Outvoted),
+            (facts.contact < Contact::Late, Reason::Down),
+            (details.stall.is_some(), Reason::Stalled),
+            (facts.is_outvoted(group), Reason::Outvoted),
             (vitals.is_some_and(|v| v.stopped.contains(&group)), Reason::Stopped),
             (facts.is_removed, Reason::Removed),
-            (facts.is_disk_full && self.has_quorum_with_space(group), Reason::DiskFull),
-            (facts.is_draining, Reason::Draining),
+            (lacks_space, Reason::DiskFull),
+            (facts.is_draining(), Reason::Draining),
             (is_slow, Reason::SlowToQuorum),
             (is_cut_off && !is_slow, Reason::CutFromQuorum),
             (vitals.is_some_and(|v| v.overdue.contains_key(&group)), Reason::OverdueWrite(group)),
@@ -127,7 +129,9 @@ impl View {
     /// If no quorum has space, another leader could not append entries either.
     fn has_quorum_with_space(&self, group: RaftGroup) -> bool {
         let voters = self.voters(group).filter_map(|node| self.nodes.get(&node));
-        self.is_quorum(group, voters.filter(|facts| !facts.is_down && !facts.is_disk_full).count())
+        let has_space =
+            |facts: &&NodeFacts| facts.contact >= Contact::Late && !facts.status.details.disk_full;
+        self.is_quorum(group, voters.filter(has_space).count())
     }
 
     /// The reasons that are the same for all groups, causes before their effects.

@@ -1,18 +1,17 @@
 //! Enumerates the states of three nodes, and checks the single rules.
 
 use super::*;
-use crate::messages::status::{FailedWrite, OverdueWrite, UpstreamStreak, Vitals};
-use baton_raft::Condition;
+use crate::{
+    messages::status::{FailedWrite, OverdueWrite, UpstreamStreak, Vitals},
+    raft_group::META,
+    view::testing::{BROKEN, GOOD, SLOW, STEADY_MS},
+};
+use baton_coordinator::types::ids::Millis;
 
 const NODES: [NodeId; 3] = [1, 2, 3];
 const LINKS: [(NodeId, NodeId); 3] = [(1, 2), (1, 3), (2, 3)];
 const SHARD: RaftGroup = RaftGroup(1);
-const STEADY_MS: Millis = 30_000;
 
-const GOOD: Condition =
-    Condition { is_poor: false, slow_ms: None, is_flapping: false, steady_ms: STEADY_MS };
-const SLOW: Condition = Condition { is_poor: true, slow_ms: Some(300), steady_ms: 0, ..GOOD };
-const BROKEN: Condition = Condition { slow_ms: None, ..SLOW };
 /// It has been steady for long enough to balance, but its flapping is not forgotten yet.
 const FLAPPING: Condition = Condition { is_flapping: true, ..GOOD };
 
@@ -105,24 +104,22 @@ impl Cluster {
     }
 
     fn view(&self) -> View {
-        let node = |(node, fault): (NodeId, Fault)| {
-            let facts = NodeFacts {
-                is_down: fault == Fault::Down,
-                is_removed: fault == Fault::Removed,
-                is_draining: fault == Fault::Draining,
-                is_stalled: fault == Fault::Stalled,
-                is_disk_full: fault == Fault::DiskFull,
-                outvoted: (fault == Fault::Outvoted).then_some(META).into_iter().collect(),
-                vitals: (fault != Fault::Down).then(|| self.vitals(node, fault)),
-            };
-            (node, facts)
-        };
-        let group = |(shard, leader)| {
-            let voters = NODES.into();
-            (shard, GroupFacts { leader: Some(leader), voters, are_voters_ready: true })
-        };
-        let nodes = NODES.into_iter().zip(self.faults).map(node).collect();
-        View { nodes, groups: self.shards().map(group).collect() }
+        let mut view = View::healthy(3, "");
+        for (node, fault) in NODES.into_iter().zip(self.faults) {
+            *view.status_mut(node).vitals_mut() = self.vitals(node, fault);
+            match fault {
+                Fault::Down => view.facts_mut(node).contact = Contact::Silent,
+                Fault::Removed => view.facts_mut(node).is_removed = true,
+                Fault::Draining => view.status_mut(node).draining = true,
+                Fault::Stalled => view.status_mut(node).details.stall = Some("why".into()),
+                Fault::DiskFull => view.status_mut(node).details.disk_full = true,
+                Fault::Outvoted => view.status_mut(node).set_outvoted(META),
+                _ => {}
+            }
+        }
+        let group = |(shard, leader)| (shard, GroupFacts::healthy(leader, &NODES.into()));
+        view.groups = self.shards().map(group).collect();
+        view
     }
 
     /// All nodes act on the same view. Returns the number of transfers.
@@ -140,7 +137,7 @@ impl Cluster {
                 }
                 moves.push((*group, successors[0]));
             }
-            let balancing = view.next_balancing_move(node, |g| view.is_steady(g, STEADY_MS));
+            let balancing = view.next_balancing_move(node, |g| view.is_steady(g));
             if let Some((group, to)) = balancing.filter(|_| handovers.is_empty()) {
                 assert!(view.fitness(to, group) >= view.fitness(node, group), "{self:?}");
                 moves.push((group, to));
@@ -289,7 +286,7 @@ fn health_names_the_faulty_node_and_no_other() {
     }
     let mut view = Cluster::new([Fault::NoMetaLeader; 3], [GOOD; 3], &[1]).view();
     assert_eq!(codes(&view), [""; 3], "a lost quorum is no node's sickness");
-    view.nodes.get_mut(&2).unwrap().vitals.as_mut().unwrap().disk = FLAPPING;
+    view.status_mut(2).vitals_mut().disk = FLAPPING;
     assert_eq!(codes(&view), ["", "hanging_disk", ""]);
 }
 
@@ -318,8 +315,9 @@ fn an_outage_of_kafka_blames_no_node() {
         ("it ends", streak(false, 20_000, 3_000), streak(true, 4_000, 0), false),
     ] {
         let mut view = Cluster::new([Fault::None; 3], [GOOD; 3], &[1]).view();
-        for (node, facts) in &mut view.nodes {
-            facts.vitals.as_mut().unwrap().upstream = Some(if *node == 1 { own } else { others });
+        for node in NODES {
+            view.status_mut(node).vitals_mut().upstream =
+                Some(if node == 1 { own } else { others });
         }
         assert_eq!(codes(&view), [if is_blamed { "no_upstream" } else { "" }, "", ""], "{what}");
         assert_eq!(view.handovers(1).len(), usize::from(is_blamed), "{what}");
@@ -330,7 +328,7 @@ fn an_outage_of_kafka_blames_no_node() {
 fn a_node_is_steady_unless_the_fault_is_its_own() {
     let steady = |fault, links| {
         let view = Cluster::new([fault, Fault::None, Fault::None], links, &[2]).view();
-        NODES.map(|node| view.is_node_steady(node, STEADY_MS))
+        NODES.map(|node| view.is_node_steady(node))
     };
     assert_eq!(steady(Fault::None, [GOOD; 3]), [true; 3]);
     assert_eq!(steady(Fault::None, [SLOW, SLOW, GOOD]), [false, true, true]);
@@ -340,8 +338,17 @@ fn a_node_is_steady_unless_the_fault_is_its_own() {
     }
     let mut view = Cluster::new([Fault::None; 3], [GOOD; 3], &[2]).view();
     for is_new in [false, true] {
-        let vitals = view.nodes.get_mut(&1).unwrap().vitals.as_mut().unwrap();
+        let vitals = view.status_mut(1).vitals_mut();
         (vitals.is_new, vitals.disk.steady_ms) = (is_new, 1_000);
-        assert_eq!(view.is_node_steady(1, STEADY_MS), is_new);
+        assert_eq!(view.is_node_steady(1), is_new);
     }
+}
+
+#[test]
+fn a_node_waits_for_the_news_of_other_full_disks() {
+    let faults = [Fault::DiskFull, Fault::None, Fault::None];
+    let mut view = Cluster::new(faults, [GOOD; 3], &[1]).view();
+    assert_eq!(view.handovers(1).len(), 1);
+    view.local.has_disk_just_filled = true;
+    assert!(view.handovers(1).is_empty() && view.may_campaign(1, SHARD));
 }
