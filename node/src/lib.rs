@@ -31,6 +31,8 @@ mod node;
 mod panics;
 mod peer_requests;
 mod policy;
+#[cfg(all(test, not(madsim)))]
+mod policy_tests;
 mod pool;
 mod raft_group;
 mod random;
@@ -70,4 +72,4 @@ pub use read_budget::{
 };
 pub use reads::{events::EventReader, lag::GroupTotals, sizes::ITEM_BYTES, stopped::StoppedNodes};
 pub use requests::{aborted_polls::OnAbort, leader::LongPoll};
-pub use state::{inner::Node, outages::Outage};
+pub use state::{inner::Node, outages::Outage, upstream_history::QUICK_UPSTREAM_ANSWER};

@@ -16,7 +16,7 @@ use crate::{
     reads::events::EventReader,
     replica::queue::{Outcome, ShardMessage},
     requests::leader::LongPoll,
-    state::{inner::Node, outages::Outage},
+    state::{inner::Node, outages::Outage, upstream_history::UpstreamHistory},
 };
 use baton_coordinator::{
     command::{Command, HistoryRecord, Request, Response},
@@ -37,6 +37,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
+use tokio::time::Instant;
 
 /// Below this count, keeping a heartbeat's partitions is cheaper than locking the shard.
 const MANY_OWNED: usize = 8;
@@ -211,15 +212,19 @@ impl Node {
         *lock(&self.0.problems) = problems;
     }
 
-    /// Notes that a broker of the upstream has just answered this node.
-    pub fn note_upstream_answer(&self) {
-        lock(&self.0.work).record_upstream(true, self.0.now());
+    /// Notes that a broker of the upstream has just answered a request in this time.
+    pub fn note_upstream_answer(&self, took: Duration) {
+        self.change_upstream_history(|history| history.record_answer(took, Instant::now()));
     }
 
     /// Notes that no broker has answered within this time.
-    pub fn note_upstream_silence(&self, time: Duration) {
-        let began = self.0.now().saturating_sub(time.as_millis() as u64);
-        lock(&self.0.work).record_upstream(false, began);
+    pub fn note_upstream_silence(&self, waited: Duration) {
+        self.change_upstream_history(|history| history.record_silence(waited, Instant::now()));
+    }
+
+    fn change_upstream_history(&self, change: impl FnOnce(&mut UpstreamHistory)) {
+        let new = || UpstreamHistory::new(self.0.config.steady_ms);
+        change(lock(&self.0.work).upstream.get_or_insert_with(new));
     }
 
     /// The periods in which the group's shard had no quorum, since this node started.

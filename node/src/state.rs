@@ -8,4 +8,5 @@ pub mod outages;
 pub mod pauses;
 pub mod peers;
 pub mod served_routes;
+pub mod upstream_history;
 pub mod work;

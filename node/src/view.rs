@@ -10,7 +10,7 @@ pub mod testing;
 pub use node_facts::{Contact, NodeFacts, NodeState};
 
 use crate::{
-    messages::status::{ShardSize, Vitals},
+    messages::status::{ShardSize, UpstreamLink, Vitals},
     raft_group::{META, RaftGroup},
     voters::{Nodes, is_majority},
 };
@@ -114,6 +114,10 @@ impl View {
 
     pub fn vitals(&self, node: NodeId) -> Option<&Vitals> {
         self.nodes.get(&node)?.vitals()
+    }
+
+    pub fn upstream_link(&self, node: NodeId) -> Option<UpstreamLink> {
+        self.vitals(node)?.upstream_link
     }
 
     pub fn voters(&self, group: RaftGroup) -> impl Iterator<Item = NodeId> + Clone {

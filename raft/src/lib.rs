@@ -80,7 +80,7 @@ pub use refusals::{RefusalStore, RefusedPeer};
 pub use refused_connections::Refusals;
 pub use runtime::{BoxFuture, blocking};
 pub use stored_group::StoredGroup;
-pub use timings::Condition;
+pub use timings::{Condition, Timings};
 pub use types::CommitNotice;
 
 /// Internals for tests. Not part of the interface.

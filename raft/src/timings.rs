@@ -78,6 +78,11 @@ impl Timings {
         Timings { limits: LINK, ..Timings::default() }
     }
 
+    /// For a link on which every sample above `limit` is an interruption.
+    pub fn with_limit(limit: Duration) -> Timings {
+        Timings { limits: Limits { late: limit, interrupted: limit }, ..Timings::default() }
+    }
+
     /// Adds a sample. `took` is `None` after a failure.
     pub fn record(&mut self, took: Option<Duration>, now: Instant) {
         let Limits { late, interrupted } = self.limits;

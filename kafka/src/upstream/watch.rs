@@ -16,7 +16,7 @@ use crate::{
     gateway::Gateway,
     versions::{missing_for_groups, supports},
 };
-use baton_node::Node;
+use baton_node::{Node, QUICK_UPSTREAM_ANSWER};
 use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,13 +43,18 @@ pub fn watch(gateway: Arc<Gateway>, node: Node) -> BoxFuture<'static, ()> {
 async fn run(gateway: Arc<Gateway>, node: Node) {
     let mut watcher = Watcher::new(gateway.clone());
     let (answers, receiver) = watch::channel(None);
-    tokio::spawn(reach::report(gateway.config.upstream.clone(), node.clone(), receiver.clone()));
+    let (quick_answers, durations) = watch::channel(Duration::ZERO);
+    tokio::spawn(reach::report(gateway.config.upstream.clone(), node.clone(), durations));
     tokio::spawn(follow(gateway.clone(), node.clone(), receiver));
     tokio::spawn(missing_topics::watch(gateway.clone(), node.clone()));
     tokio::spawn(follow_nodes(gateway.clone(), node.clone()));
     loop {
         if Instant::now() >= watcher.next {
             if let Some((broker, answer)) = watcher.ask().await {
+                // A slow answer may only be large, so a probe measures the link instead.
+                if watcher.took <= QUICK_UPSTREAM_ANSWER {
+                    quick_answers.send_replace(watcher.took);
+                }
                 watcher.store(&answer);
                 answers.send_replace(Some((broker, Arc::new(answer))));
             }
@@ -96,6 +101,8 @@ pub struct Watcher {
     /// When to ask again.
     pub next: Instant,
     pace: Pace,
+    /// How long the last Metadata request took.
+    took: Duration,
     /// The id of the upstream, once a broker has answered.
     cluster_id: Option<String>,
     /// No broker has answered the last request.
@@ -158,6 +165,7 @@ impl Watcher {
             turn: 0,
             next: Instant::now(),
             pace: Pace::default(),
+            took: Duration::ZERO,
             cluster_id: None,
             has_failed: false,
             stored,
@@ -270,8 +278,9 @@ impl Watcher {
         // Without the time to connect and to authenticate, which the size of the cluster does not change.
         let began = Instant::now();
         let answer = asked.client.request(&all, version).await?;
+        self.took = began.elapsed();
         let partitions = answer.topics.iter().map(|t| t.partitions.len()).sum();
-        self.next = Instant::now() + INTERVAL.max(self.pace.pause(began.elapsed(), partitions));
+        self.next = Instant::now() + INTERVAL.max(self.pace.pause(self.took, partitions));
         self.check(address, &answer)?;
         self.cluster_id = answer.cluster_id.clone();
         let brokers = answer.brokers.iter().map(broker_address).collect();

@@ -13,6 +13,7 @@ use baton_coordinator::types::ids::Millis;
 use baton_raft::NodeId;
 use futures_util::future::join_all;
 use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
 
 /// A node that has failed to commit must deliver this much in this time before it leads again.
 const PROBE_BYTES: usize = 1 << 20;
@@ -64,7 +65,7 @@ impl Inner {
         let stopped = stopped_shards.map(|shard| RaftGroup::of(shard.id));
         let stopped = stopped.chain(self.meta.stopped().map(|_| META)).collect();
         let (disk, links) = (raft.disk_condition(), raft.link_conditions());
-        let work = lock(&self.work);
+        let mut work = lock(&self.work);
         Some(Vitals {
             disk,
             links,
@@ -75,7 +76,7 @@ impl Inner {
             stopped,
             failed_write: work.failed_write(now),
             is_new: work.is_new(now),
-            upstream: work.upstream(now),
+            upstream_link: work.upstream.as_mut().map(|history| history.link(Instant::now())),
         })
     }
 }

@@ -143,15 +143,19 @@ pub struct Vitals {
     pub is_new: bool,
     /// None unless the node serves Kafka clients.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub upstream: Option<UpstreamStreak>,
+    pub upstream_link: Option<UpstreamLink>,
 }
 
-/// The node's latest attempts to reach any broker of the upstream, all with the same outcome.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct UpstreamStreak {
-    pub is_reached: bool,
-    pub first_ms_ago: Millis,
-    pub last_ms_ago: Millis,
+/// A node's link to the brokers of the upstream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UpstreamLink {
+    /// Time since a probe last failed or was slow, or since the first probe.
+    pub steady_ms: Millis,
+    /// Time since a broker last answered quickly.
+    pub answered_ms_ago: Option<Millis>,
+    /// If the link has been poor or flapping, and not steady since: for how long it has been failing.
+    pub broken_ms: Option<Millis>,
 }
 
 /// An entry that has waited too long for a quorum, and is not about to commit.

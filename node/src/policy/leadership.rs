@@ -84,14 +84,16 @@ impl View {
         leader: NodeId,
         may_move: impl Fn(RaftGroup) -> bool,
     ) -> Option<(RaftGroup, NodeId)> {
+        let is_cut_from_kafka =
+            |node| self.upstream_link(node).is_some_and(|link| link.broken_ms.is_some());
         let mut leaders = Leaders::new();
         for (group, facts) in self.shards() {
             let Some(current) = facts.leader else { continue };
             let least = self.fitness(current, group).max(Fitness::Poor);
             let mut targets = facts.voters.clone();
             targets.retain(|n| self.fitness(*n, group) >= least && self.may_campaign(*n, group));
-            // It would hand the shard back.
-            targets.retain(|node| !self.lacks_upstream(*node));
+            // It would hand the shard back, unless Kafka is at fault.
+            targets.retain(|node| !is_cut_from_kafka(*node) || is_cut_from_kafka(current));
             if current == leader && !may_move(group) {
                 targets.clear();
             }

@@ -1,9 +1,12 @@
 //! What this node has measured of its own work: whether it commits as a leader, and keeps up as a
 //! follower.
 
-use super::freshness::{Freshness, LeaderPosition};
+use super::{
+    freshness::{Freshness, LeaderPosition},
+    upstream_history::UpstreamHistory,
+};
 use crate::{
-    messages::status::{FailedWrite, OverdueWrite, UpstreamStreak},
+    messages::status::{FailedWrite, OverdueWrite},
     raft_group::RaftGroup,
 };
 use baton_coordinator::types::ids::Millis;
@@ -69,8 +72,8 @@ pub struct Work {
     pub has_run_out_of_space: bool,
     /// Until then this node is new, unless it is interrupted first.
     new_until: Millis,
-    /// Whether the last attempts reached the upstream, and the times of the first and the last one.
-    upstream: Option<(bool, Millis, Millis)>,
+    /// None unless this node serves Kafka clients.
+    pub upstream: Option<UpstreamHistory>,
 }
 
 impl Work {
@@ -142,19 +145,6 @@ impl Work {
     /// Until the news arrives, the peers seem to have space although their disks are full too.
     pub fn has_disk_stayed_full(&self, now: Millis) -> bool {
         self.disk_full_since.is_some_and(|since| now >= since + DISK_NEWS_MS)
-    }
-
-    pub fn record_upstream(&mut self, is_reached: bool, at: Millis) {
-        let streak = self.upstream.filter(|(was_reached, ..)| *was_reached == is_reached);
-        self.upstream = Some((is_reached, streak.map_or(at, |(_, first, _)| first), at));
-    }
-
-    pub fn upstream(&self, now: Millis) -> Option<UpstreamStreak> {
-        self.upstream.map(|(is_reached, first, last)| UpstreamStreak {
-            is_reached,
-            first_ms_ago: now.saturating_sub(first),
-            last_ms_ago: now.saturating_sub(last),
-        })
     }
 
     pub fn record_failed_write(&mut self, now: Millis) {

@@ -31,7 +31,15 @@ pub const MODULES: &[(&str, &[&str], Layers)] = &[
         "node",
         &["state"],
         &[
-            &["freshness", "lag_cache", "outages", "pauses", "peers", "served_routes"],
+            &[
+                "freshness",
+                "lag_cache",
+                "outages",
+                "pauses",
+                "peers",
+                "served_routes",
+                "upstream_history",
+            ],
             &["work"],
             &["inner"],
             &["hosts"],
@@ -39,7 +47,7 @@ pub const MODULES: &[(&str, &[&str], Layers)] = &[
     ),
     (
         "node",
-        &["requests"],
+        &["policy_tests", "requests"],
         &[&["forward", "meta_leader"], &["leader"], &["aborted_polls", "gateway_calls", "routing"]],
     ),
     (

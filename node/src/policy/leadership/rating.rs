@@ -15,7 +15,8 @@ const META_SILENCE_MAX_MS: Millis = 5_000;
 /// A write that begins this soon after another node has given way is probably the retry of that
 /// node's write.
 const RETRY_WINDOW_MS: Millis = 60_000;
-/// How long the nodes must disagree about the upstream. No status that counts is older.
+/// How long after another node's failure a broker must have answered, so that the answer is surely
+/// the later event. No status that counts is older.
 const UPSTREAM_OVERLAP_MS: Millis = 3_000;
 
 impl View {
@@ -42,15 +43,21 @@ impl View {
         reasons.into_iter().chain(in_groups).find_map(|reason| reason.sickness(node))
     }
 
-    /// Whether a node has kept failing to reach the upstream while another one kept succeeding. The
-    /// nodes notice the start and the end of Kafka's own outage at different times, so comparing
-    /// their last attempts would blame one of them.
+    /// Whether a node's link to the upstream is broken, and another node's link shows that Kafka is
+    /// not at fault.
+    ///
+    /// The nodes notice the start and the end of Kafka's own outage at different times, so it is not
+    /// enough that one link is broken and another is not. The other link must have worked after the
+    /// failures began. It must also have been steady throughout them, or at least since long before
+    /// the last one.
     pub fn lacks_upstream(&self, node: NodeId) -> bool {
-        let streak = |node: &NodeId| self.vitals(*node)?.upstream;
-        let Some(own) = streak(&node).filter(|own| !own.is_reached) else { return false };
-        self.nodes.keys().filter_map(streak).filter(|other| other.is_reached).any(|other| {
-            let began_ms_ago = own.first_ms_ago.min(other.first_ms_ago);
-            began_ms_ago >= own.last_ms_ago.max(other.last_ms_ago) + UPSTREAM_OVERLAP_MS
+        let Some(own) = self.upstream_link(node) else { return false };
+        let Some(broken_ms) = own.broken_ms else { return false };
+        let mut links = self.nodes.keys().filter_map(|other| self.upstream_link(*other));
+        links.any(|other| {
+            other.broken_ms.is_none()
+                && other.answered_ms_ago.is_some_and(|ms| ms + UPSTREAM_OVERLAP_MS <= broken_ms)
+                && other.steady_ms >= broken_ms.min(own.steady_ms + self.steady_ms)
         })
     }
 

@@ -2,11 +2,10 @@
 
 use super::*;
 use crate::{
-    messages::status::{FailedWrite, OverdueWrite, UpstreamStreak, Vitals},
+    messages::status::{FailedWrite, OverdueWrite, UpstreamLink, Vitals},
     raft_group::META,
     view::testing::{BROKEN, GOOD, SLOW, STEADY_MS},
 };
-use baton_coordinator::types::ids::Millis;
 
 const NODES: [NodeId; 3] = [1, 2, 3];
 const LINKS: [(NodeId, NodeId); 3] = [(1, 2), (1, 3), (2, 3)];
@@ -14,6 +13,10 @@ const SHARD: RaftGroup = RaftGroup(1);
 
 /// It has been steady for long enough to balance, but its flapping is not forgotten yet.
 const FLAPPING: Condition = Condition { is_flapping: true, ..GOOD };
+const KAFKA: UpstreamLink =
+    UpstreamLink { steady_ms: STEADY_MS, answered_ms_ago: Some(0), broken_ms: None };
+const NO_KAFKA: UpstreamLink =
+    UpstreamLink { steady_ms: 0, answered_ms_ago: None, broken_ms: Some(9_000) };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -99,7 +102,7 @@ impl Cluster {
             stopped: all_if(fault == Fault::Stopped),
             failed_write: self.failed_writes.get(&node).copied(),
             is_new: false,
-            upstream: Some(streak(fault != Fault::NoUpstream, 9_000, 0)),
+            upstream_link: Some(if fault == Fault::NoUpstream { NO_KAFKA } else { KAFKA }),
         }
     }
 
@@ -161,10 +164,6 @@ impl Cluster {
         }
         panic!("the leaderships keep moving: {self:?}");
     }
-}
-
-fn streak(is_reached: bool, first_ms_ago: Millis, last_ms_ago: Millis) -> UpstreamStreak {
-    UpstreamStreak { is_reached, first_ms_ago, last_ms_ago }
 }
 
 /// Every way to choose three of these items in order.
@@ -303,25 +302,6 @@ fn bad_links_are_blamed_on_the_node_that_has_more_of_them() {
 
     let crash_loop = view(Fault::Down, [GOOD, FLAPPING, FLAPPING]);
     assert_eq!(codes(&crash_loop), ["", "", "flapping_link"]);
-}
-
-#[test]
-fn an_outage_of_kafka_blames_no_node() {
-    for (what, own, others, is_blamed) in [
-        ("a cut", streak(false, 7_000, 3_000), streak(true, 90_000, 900), true),
-        ("one failed attempt", streak(false, 3_000, 3_000), streak(true, 90_000, 0), false),
-        ("the outage begins", streak(false, 20_000, 0), streak(true, 90_000, 19_000), false),
-        ("it lasts", streak(false, 20_000, 0), streak(false, 18_000, 0), false),
-        ("it ends", streak(false, 20_000, 3_000), streak(true, 4_000, 0), false),
-    ] {
-        let mut view = Cluster::new([Fault::None; 3], [GOOD; 3], &[1]).view();
-        for node in NODES {
-            view.status_mut(node).vitals_mut().upstream =
-                Some(if node == 1 { own } else { others });
-        }
-        assert_eq!(codes(&view), [if is_blamed { "no_upstream" } else { "" }, "", ""], "{what}");
-        assert_eq!(view.handovers(1).len(), usize::from(is_blamed), "{what}");
-    }
 }
 
 #[test]

@@ -1,0 +1,3 @@
+//! Tests that feed the policies from the node's real measurements, second by second.
+
+mod upstream;
