@@ -59,6 +59,8 @@ pub(crate) struct Shared {
     frozen: AtomicBool,
     /// See [`GroupHandle::transfer_count`].
     pub(crate) transfers: AtomicU64,
+    /// See [`GroupHandle::prefer_successors`].
+    successors: Mutex<Vec<NodeId>>,
     /// Held for reading by each proposal until it is applied.
     proposals: tokio::sync::RwLock<()>,
 }
@@ -106,6 +108,7 @@ impl GroupHandle {
                 outvoted: AtomicBool::new(false),
                 frozen: AtomicBool::new(false),
                 transfers: AtomicU64::new(0),
+                successors: Mutex::default(),
                 proposals: tokio::sync::RwLock::new(()),
             }),
             changes,
@@ -360,19 +363,22 @@ impl GroupHandle {
         self.shared.outvoted.load(Ordering::SeqCst)
     }
 
-    /// Transfers the leadership to the voter that has replied most recently.
+    /// Names the nodes that should lead once this leader has lost its vote, the best one first.
+    pub fn prefer_successors(&self, nodes: Vec<NodeId>) {
+        *self.shared.successors.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
+    }
+
+    /// Transfers the leadership to the first preferred successor that can take it, or else to the
+    /// voter that has replied most recently.
     async fn transfer_leadership(&self) {
-        let next = self
-            .status()
-            .voters
-            .into_iter()
-            .filter(|v| *v != self.shared.node)
-            .filter_map(|v| Some((self.time_since_reply(v)?, v)))
-            .min();
-        if let Some((_, to)) = next
-            && let Err(e) = self.transfer_leadership_to(to).await
-        {
-            tracing::debug!(group = self.shared.group, to, error = e, "leadership transfer failed");
+        let voters = self.voters();
+        let replies = voters.iter().filter_map(|node| Some((self.time_since_reply(*node)?, *node)));
+        let latest = replies.min().map(|(_, node)| node);
+        let preferred =
+            self.shared.successors.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for to in preferred.into_iter().filter(|node| voters.contains(node)).chain(latest) {
+            let Err(error) = self.transfer_leadership_to(to).await else { return };
+            tracing::debug!(group = self.shared.group, to, error, "leadership transfer failed");
         }
     }
 

@@ -34,8 +34,12 @@ pub async fn place_shards(inner: Arc<Inner>) {
         let mut nodes = meta.members();
         let Some(cluster) = meta.settled_voters() else { continue };
         nodes.retain(|node, _| cluster.contains(node));
-        for (group, voters) in inner.view().placement(&cluster) {
+        let view = inner.view();
+        for (group, voters) in view.placement(&cluster) {
             let Some(shard) = inner.group(group).filter(|g| g.status().is_leader) else { continue };
+            if !voters.contains(&view.this) {
+                shard.prefer_successors(view.successors_after_move(group, &voters));
+            }
             let mut nodes = nodes.clone();
             nodes.retain(|node, _| voters.contains(node));
             if let Err(reason) = change_members(&shard, voters, &nodes).await {

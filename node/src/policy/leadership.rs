@@ -20,7 +20,7 @@ pub use reason::{Fitness, Reason};
 use crate::{
     raft_group::RaftGroup,
     view::{Contact, GroupFacts, View},
-    voters::is_majority,
+    voters::{Nodes, is_majority},
 };
 use baton_raft::{Condition, NodeId};
 use shares::{Leaders, next_transfer};
@@ -49,32 +49,54 @@ impl View {
         !self.reasons(node, group).iter().any(forbids)
     }
 
-    /// The leaderships that `leader` should give up. Each goes to the fittest voter, and among equals
-    /// to the one that leads the fewest groups.
+    /// The leaderships that `leader` should give up.
     pub fn handovers(&self, leader: NodeId) -> Vec<Handover> {
-        let mut led: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for node in self.groups.values().filter_map(|facts| facts.leader) {
-            *led.entry(node).or_default() += 1;
-        }
+        let mut led = self.leadership_counts();
         let mut handovers = Vec::new();
         for (&group, facts) in self.groups.iter().filter(|(_, g)| g.leader == Some(leader)) {
             let mut reasons = self.reasons(leader, group).into_iter();
             let Some(reason) = reasons.find(|reason| self.unseats(reason, leader, group)) else {
                 continue;
             };
-            let is_fitter = |node: &NodeId| {
-                self.nodes.contains_key(node)
-                    && self.fitness(*node, group) > reason.fitness()
-                    && self.may_campaign(*node, group)
-            };
-            let mut successors: Vec<_> = facts.voters.iter().copied().filter(is_fitter).collect();
-            successors.sort_by_key(|node| (Reverse(self.fitness(*node, group)), led.get(node)));
+            let successors = self.successors(group, &facts.voters, reason.fitness(), &led);
             if let Some(first) = successors.first() {
                 *led.entry(*first).or_default() += 1;
                 handovers.push(Handover { group, reason, successors });
             }
         }
         handovers
+    }
+
+    /// Who should lead a shard if its leader is not among its next `voters`. The best comes first.
+    pub fn successors_after_move(&self, group: RaftGroup, voters: &Nodes) -> Vec<NodeId> {
+        self.successors(group, voters, Reason::Removed.fitness(), &self.leadership_counts())
+    }
+
+    /// The candidates that are fitter than `own`: the fittest first, and among equals the one that
+    /// leads the fewest groups.
+    fn successors(
+        &self,
+        group: RaftGroup,
+        candidates: &Nodes,
+        own: Fitness,
+        led: &BTreeMap<NodeId, usize>,
+    ) -> Vec<NodeId> {
+        let is_fitter = |node: &NodeId| {
+            self.nodes.contains_key(node)
+                && self.fitness(*node, group) > own
+                && self.may_campaign(*node, group)
+        };
+        let mut successors: Vec<_> = candidates.iter().copied().filter(is_fitter).collect();
+        successors.sort_by_key(|node| (Reverse(self.fitness(*node, group)), led.get(node)));
+        successors
+    }
+
+    fn leadership_counts(&self) -> BTreeMap<NodeId, usize> {
+        let mut led = BTreeMap::new();
+        for node in self.groups.values().filter_map(|facts| facts.leader) {
+            *led.entry(node).or_default() += 1;
+        }
+        led
     }
 
     /// The next shard that `leader` should pass on to even out the leaderships, and to whom. It

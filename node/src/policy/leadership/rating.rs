@@ -91,7 +91,7 @@ impl View {
         let others = self.voters(group).filter(|node| *node != leader);
         let healthy: Nodes = others.filter(is_healthy).collect();
         healthy.iter().any(|successor| {
-            self.fitness(*successor, group) >= Fitness::Fair
+            self.fitness(*successor, group) > Fitness::Poor
                 && self.reaches_quorum(*successor, group, healthy.iter().copied())
         })
     }

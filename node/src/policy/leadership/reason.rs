@@ -13,12 +13,10 @@ pub enum Fitness {
     Leaving,
     /// It fails at a leader's work: keeping a lease, or committing entries.
     Poor,
-    /// It serves, but does not hear of new topics and settings.
+    /// It serves in part: it does not hear of new topics and settings, or cannot reach Kafka.
     Uninformed,
     /// It serves, but a fit node is the better successor.
     Fair,
-    /// It serves everybody but Kafka clients.
-    Good,
     Fit,
 }
 
@@ -77,9 +75,8 @@ impl Reason {
             OverdueWrite(_) | FailedWrite | SlowToQuorum | CutFromQuorum | Behind(_) => {
                 Fitness::Poor
             }
-            NoMetaLeader { .. } => Fitness::Uninformed,
+            NoMetaLeader { .. } | NoUpstream => Fitness::Uninformed,
             SlowDisk { .. } | HangingDisk | SlowLinks { .. } | FlappingLinks(_) => Fitness::Fair,
-            NoUpstream => Fitness::Good,
         }
     }
 

@@ -332,3 +332,28 @@ fn a_node_waits_for_the_news_of_other_full_disks() {
     view.local.has_disk_just_filled = true;
     assert!(view.handovers(1).is_empty() && view.may_campaign(1, SHARD));
 }
+
+#[test]
+fn a_node_without_kafka_gives_way_to_any_peer_that_can_serve() {
+    for (peers, links, moves) in [
+        (Fault::None, [GOOD, GOOD, FLAPPING], 1),
+        (Fault::SlowDisk, [GOOD; 3], 1),
+        (Fault::NoMetaLeader, [GOOD; 3], 0),
+        (Fault::Draining, [GOOD; 3], 0),
+    ] {
+        let mut cluster = Cluster::new([Fault::NoUpstream, peers, peers], links, &[1]);
+        assert_eq!(cluster.settle(), moves, "{peers:?}");
+    }
+}
+
+#[test]
+fn a_leader_that_loses_its_vote_names_the_fittest_of_the_next_voters() {
+    let mut view = View::healthy(4, "123 324");
+    let successors = |view: &View| view.successors_after_move(SHARD, &[2, 3, 4].into());
+    view.status_mut(2).vitals_mut().disk = FLAPPING;
+    assert_eq!(successors(&view), [4, 3, 2]);
+    for node in 2..=4 {
+        view.status_mut(node).draining = true;
+    }
+    assert!(successors(&view).is_empty());
+}
