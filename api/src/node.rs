@@ -268,6 +268,7 @@ fn shard(s: ShardStatus) -> api::ShardView {
         last_log: s.last_log,
         voters: s.voters,
         state_bytes: s.state_bytes,
+        stuck_targets: s.stuck_targets,
         serving: s.serving,
         stopped: s.stopped,
     }

@@ -238,6 +238,20 @@ pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
         .chain(joining)
 }
 
+/// The shards that cannot be copied to a node, and what to do.
+fn stuck_moves_text(cluster: &ClusterView, node: u64) -> Option<String> {
+    let stuck = cluster.shards.iter().filter(|shard| shard.stuck_targets.contains(&node));
+    let shards: Vec<i32> = stuck.map(|shard| i32::from(shard.shard)).collect();
+    let noun = if shards.len() == 1 { "shard" } else { "shards" };
+    (!shards.is_empty()).then(|| {
+        format!(
+            "Copying {noun} {} to node {node} is stuck. Check that node {node} accepts new \
+             connections on its peer port, and read its log.",
+            ranges(&shards)
+        )
+    })
+}
+
 /// What keeps groups from working outside Baton.
 fn problems_text(cluster: &ClusterView) -> Option<String> {
     let line = |p: &ClusterProblem| match &p.group {
@@ -278,6 +292,7 @@ fn describe(cluster: &ClusterView) -> String {
         .into_iter()
         .flatten()
         .chain(cluster.nodes.iter().flat_map(node_problems))
+        .chain(cluster.nodes.iter().filter_map(|node| stuck_moves_text(cluster, node.node_id)))
         .collect::<Vec<_>>()
         .join("\n"),
         String::new(),

@@ -7,7 +7,7 @@ use crate::{
     },
     config::{NodeConfig, storage_ident},
     errors::StartError,
-    health::{quorum, upgrade, vitals},
+    health::{hosting, quorum, upgrade, vitals},
     locks::lock,
     panics::{self, catch_panic},
     peer_requests::handle_peer_request,
@@ -110,6 +110,7 @@ fn run(
         inner.spawn(upgrade::raise_feature_level(inner.clone()));
         inner.spawn(addresses::follow(inner.clone()));
         inner.spawn(replicas::place_shards(inner.clone()));
+        inner.spawn(hosting::watch_copies(inner.clone()));
         inner.spawn(remove_moved(inner.clone()));
         inner.spawn(trim_history(inner.clone()));
         inner.spawn(watch_pauses(inner.clone()));

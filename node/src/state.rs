@@ -8,5 +8,6 @@ pub mod outages;
 pub mod pauses;
 pub mod peers;
 pub mod served_routes;
+pub mod stuck_copies;
 pub mod upstream_history;
 pub mod work;

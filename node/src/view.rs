@@ -10,7 +10,7 @@ pub mod testing;
 pub use node_facts::{Contact, NodeFacts, NodeState};
 
 use crate::{
-    messages::status::{ShardSize, UpstreamLink, Vitals},
+    messages::status::{Hosting, ShardSize, UpstreamLink, Vitals},
     raft_group::{META, RaftGroup},
     voters::{Nodes, is_majority},
 };
@@ -104,12 +104,28 @@ impl View {
 
     /// The largest replica of a shard on a running node. That is the same for every observer.
     pub fn size(&self, shard: RaftGroup) -> Option<ShardSize> {
-        let running = self.nodes.values().filter_map(NodeFacts::current);
-        let sizes = running.filter_map(|status| status.details.hosting.as_ref()?.sizes.get(&shard));
+        let sizes = self.hostings().filter_map(|hosting| hosting.sizes.get(&shard));
         sizes.copied().reduce(|a, b| ShardSize {
             state_bytes: a.state_bytes.max(b.state_bytes),
             disk_bytes: a.disk_bytes.max(b.disk_bytes),
         })
+    }
+
+    /// The nodes to which a running node has failed to copy a shard.
+    pub fn stuck_targets(&self, shard: RaftGroup) -> Nodes {
+        let mut targets: Nodes = self
+            .hostings()
+            .filter_map(|hosting| hosting.stuck_targets.get(&shard))
+            .flatten()
+            .copied()
+            .collect();
+        targets.retain(|node| !self.voters(shard).any(|voter| voter == *node));
+        targets
+    }
+
+    /// What the running nodes report for the placement.
+    fn hostings(&self) -> impl Iterator<Item = &Hosting> {
+        self.nodes.values().filter_map(|facts| facts.current()?.details.hosting.as_deref())
     }
 
     pub fn vitals(&self, node: NodeId) -> Option<&Vitals> {

@@ -1,4 +1,4 @@
-//! How far a leader is with the large entries that it sends in parts.
+//! How far a leader is with the large entries that it sends in parts, and which followers advance.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -29,6 +29,26 @@ impl Deliveries {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, Duration)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// When each follower last received entries, or a part of an entry or of a snapshot.
+#[derive(Default)]
+pub struct Advances(Mutex<BTreeMap<NodeId, Instant>>);
+
+impl Advances {
+    pub fn record(&self, follower: NodeId, now: Instant) {
+        self.recent(now).insert(follower, now);
+    }
+
+    pub fn is_advancing(&self, follower: NodeId, now: Instant) -> bool {
+        self.recent(now).contains_key(&follower)
+    }
+
+    fn recent(&self, now: Instant) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
+        let mut advances = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        advances.retain(|_, at| now <= *at + STUCK);
+        advances
     }
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::deliveries::Deliveries;
+use crate::deliveries::{Advances, Deliveries};
 use crate::ids::NodeId;
 use crate::quorum::QuorumContact;
 use crate::snapshot::InstalledCopies;
@@ -41,6 +41,7 @@ pub struct LeaderContact {
     pub quorum: QuorumContact,
     pub disks: VoterDisks,
     pub deliveries: Deliveries,
+    pub advances: Advances,
     pub copies: InstalledCopies,
     /// When this node first had everything that its leader had.
     pub caught_up: OnceLock<Instant>,

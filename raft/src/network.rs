@@ -163,6 +163,10 @@ impl PeerClient {
         Failure::Refused(REASON.into())
     }
 
+    fn note_advance(&self) {
+        self.leader_contact.advances.record(self.to, Instant::now());
+    }
+
     /// Sends log entries. Heartbeats do not wait for them, however many there are.
     async fn send_entries(&mut self, body: Vec<u8>) -> Result<AppendResponse, Failure> {
         if body.len() <= MAX_WHOLE {
@@ -172,6 +176,7 @@ impl PeerClient {
         let on_part = |_, remaining| {
             if let Some(remaining) = remaining {
                 self.leader_contact.deliveries.record(self.to, remaining, Instant::now());
+                self.note_advance();
             }
         };
         self.send_parts(MESSAGE_PART, transfer, Content::Message(&body), on_part).await?;
@@ -217,6 +222,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         }
         if let Some(last) = q.entries.last().filter(|_| response == AppendResponse::Success) {
             self.leader_contact.copies.advance(self.to, last.log_id.index, Instant::now());
+            self.note_advance();
         }
         Ok(response.into_openraft(&q).map_err(Failure::local)?)
     }

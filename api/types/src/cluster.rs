@@ -215,6 +215,10 @@ pub struct ShardView {
     /// What a replica of the shard takes of a node's state budget; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_bytes: Option<u64>,
+    /// Nodes to which a copy of the shard has not advanced for 10 s, and that still receive no large
+    /// messages; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stuck_targets: Vec<u64>,
     /// Whether the responding node leads the shard and serves its requests.
     pub serving: bool,
     /// Why the responding node has stopped applying entries; null if it has not.

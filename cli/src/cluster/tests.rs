@@ -141,3 +141,11 @@ fn the_cluster_says_whether_a_zone_can_fail() {
     assert!(yes.contains("A zone can fail: yes") && yes.contains("ZONE"), "{yes}");
     assert!(yes.contains("east") && !yes.contains('\u{1b}'), "{yes}");
 }
+
+#[test]
+fn a_stuck_move_is_named() {
+    let mut cluster = cluster([true; 3]);
+    assert!(!describe(&cluster).contains("stuck"));
+    cluster.shards[0].stuck_targets = vec![3];
+    assert!(describe(&cluster).contains("Copying shard 0 to node 3 is stuck"));
+}

@@ -40,6 +40,12 @@ pub async fn place_shards(inner: Arc<Inner>) {
             if !voters.contains(&view.this) {
                 shard.prefer_successors(view.successors_after_move(group, &voters));
             }
+            // Replication continues, and another attempt would only append to the log.
+            let stuck = view.own().hosting().and_then(|hosting| hosting.stuck_targets.get(&group));
+            let learners = &view.groups[&group].members - &view.groups[&group].voters;
+            if stuck.is_some_and(|stuck| !(stuck & &learners).is_disjoint(&voters)) {
+                continue;
+            }
             let mut nodes = nodes.clone();
             nodes.retain(|node, _| voters.contains(node));
             if let Err(reason) = change_members(&shard, voters, &nodes).await {

@@ -75,6 +75,7 @@ impl Inner {
             serving: raft.quorum && !self.is_stalled() && shared.shard().leading_term().is_some(),
             stopped: shared.stopped(),
             state_bytes: view.size(RaftGroup::of(shard)).map(|size| size.state_bytes),
+            stuck_targets: view.stuck_targets(RaftGroup::of(shard)).into_iter().collect(),
             // Raft reports an entry somewhat later than the shard.
             applied: raft.applied.max(shared.applied()),
             ..raft
@@ -98,6 +99,7 @@ impl Inner {
             last_log: s.last_log,
             voters: s.voters.into_iter().collect(),
             state_bytes: None,
+            stuck_targets: Vec::new(),
             serving: false,
             stopped: None,
         }

@@ -106,6 +106,9 @@ pub struct Hosting {
     /// The peers that do not answer it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub silent_peers: Nodes,
+    /// The peers that answer, but to which it has failed to copy a shard.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stuck_targets: BTreeMap<RaftGroup, Nodes>,
 }
 
 /// What one replica of a shard takes.
@@ -343,6 +346,8 @@ pub struct ShardStatus {
     pub voters: Vec<u64>,
     /// What a replica takes of a state budget. None if that is unknown.
     pub state_bytes: Option<u64>,
+    /// The nodes to which a replica cannot be copied.
+    pub stuck_targets: Vec<u64>,
     /// This node leads the shard and serves requests.
     pub serving: bool,
     /// Why this node has stopped applying entries.

@@ -99,7 +99,7 @@ impl View {
 
     /// How far the shards are in moving to `cluster`.
     pub fn progress(&self, change: &NodeChange, cluster: &Nodes) -> NodeChangeStatus {
-        let shards = self.shard_facts();
+        let mut shards = self.shard_facts();
         let mut hosts = self.hosts(cluster);
         let added = change.add.as_ref().map(|(node, _)| *node);
         // The shards of a failing node wait, but may still be due to move to the new one.
@@ -115,6 +115,11 @@ impl View {
             for (other, host) in &mut hosts {
                 if host.silent_peers.remove(&node) {
                     notes += &format!("; node {other} does not hear from node {node}");
+                }
+            }
+            for (group, shard) in &mut shards {
+                if shard.stuck_targets.remove(&node) {
+                    notes += &format!("; {group} cannot be copied to node {node}");
                 }
             }
         }

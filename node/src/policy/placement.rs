@@ -68,6 +68,8 @@ pub struct ShardFacts {
     /// The voters, and the nodes that are receiving a replica.
     pub members: Nodes,
     pub size: ShardSize,
+    /// The nodes that answer, but to which the shard cannot be copied.
+    pub stuck_targets: Nodes,
 }
 
 impl View {
@@ -80,11 +82,13 @@ impl View {
     pub(super) fn shard_facts(&self) -> Shards {
         let known = self.shards().filter(|(_, facts)| !facts.voters.is_empty());
         let shard = |(group, facts): (RaftGroup, &GroupFacts)| {
-            let size = self.size(group).unwrap_or_default();
-            (
-                group,
-                ShardFacts { voters: facts.voters.clone(), members: facts.members.clone(), size },
-            )
+            let shard = ShardFacts {
+                voters: facts.voters.clone(),
+                members: facts.members.clone(),
+                size: self.size(group).unwrap_or_default(),
+                stuck_targets: self.stuck_targets(group),
+            };
+            (group, shard)
         };
         known.map(shard).collect()
     }

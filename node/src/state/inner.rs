@@ -15,7 +15,7 @@ use crate::{
     },
     state::{
         lag_cache::LagCache, outages::Outages, pauses::Pauses, peers::Peers,
-        served_routes::ServedRoutes, work::Work,
+        served_routes::ServedRoutes, stuck_copies::StuckCopies, work::Work,
     },
     view::NodeFacts,
 };
@@ -81,6 +81,7 @@ pub struct Inner {
     /// Why this node makes no progress.
     pub stall: Mutex<Option<String>>,
     pub work: Mutex<Work>,
+    pub stuck_copies: Mutex<StuckCopies>,
     pub budget: Arc<NodeBudget>,
     /// For the reads of this node's clients.
     pub reads: ReadBudget,
@@ -137,6 +138,7 @@ impl Inner {
             stopping: AtomicBool::new(false),
             stall: Mutex::default(),
             work: Mutex::default(),
+            stuck_copies: Mutex::default(),
             transferring: tokio::sync::Mutex::default(),
             status_wanted: Notify::new(),
             peer_lost: Notify::new(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{BasicNode, ChangeMembers, Precondition};
+use tokio::time::Instant;
 
 use super::GroupHandle;
 use crate::ids::NodeId;
@@ -152,6 +153,20 @@ impl GroupHandle {
     /// with them. None if the leader is not known.
     pub fn ready_voters(&self) -> Option<BTreeSet<NodeId>> {
         self.shared.leader_contact.quorum.ready_voters()
+    }
+
+    /// For each member without a vote, whether it lacks entries and receives nothing at the moment.
+    /// Empty unless this node leads.
+    pub fn waiting_learners(&self) -> BTreeMap<NodeId, bool> {
+        let metrics = self.shared.all.borrow_watched();
+        let Some(replication) = &metrics.replication else { return BTreeMap::new() };
+        let is_waiting = |node: NodeId| {
+            let last = replication.get(&node).cloned().flatten().map(|id| id.index);
+            last < metrics.last_log_index
+                && !self.shared.leader_contact.advances.is_advancing(node, Instant::now())
+        };
+        let learners = metrics.membership_config.membership().learner_ids();
+        learners.map(|node| (node, is_waiting(node))).collect()
     }
 
     /// Whether a follower has answered this leader within three heartbeats.

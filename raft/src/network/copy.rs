@@ -127,7 +127,8 @@ impl PeerClient {
 
     async fn verify(&self, stored: &StoredSnapshot) -> Result<(), StreamingError<TypeConfig>> {
         let file = stored.clone();
-        let verified = Rt::spawn_blocking(move || file.verify()).await.flatten();
+        let verified = Rt::spawn_blocking(move || file.verify());
+        let verified = while_busy(verified, || self.note_advance()).await.flatten();
         if let Err(e) = &verified {
             tracing::error!(
                 group = self.group,
@@ -146,18 +147,31 @@ impl PeerClient {
         stored: &StoredSnapshot,
         progress: &mut Progress,
     ) -> Result<SnapshotResponse<TypeConfig>, Failure> {
-        let on_part = |copied, _| progress.advance(copied, stored);
+        let on_part = |copied, _| {
+            if copied > progress.copied {
+                self.note_advance();
+            }
+            progress.advance(copied, stored);
+        };
         self.send_parts(SNAPSHOT_PART, stored.id(), Content::Snapshot(stored), on_part).await?;
         let end = encode(&(vote, stored.id())).map_err(Failure::local)?;
-        let installed = self.call(SNAPSHOT_END, end, true, INSTALL_TIMEOUT);
-        tokio::pin!(installed);
-        loop {
-            // As long as the peer installs the snapshot, it needs the log after it.
+        // As long as the peer installs the snapshot, it needs the log after it.
+        progress.touch(stored);
+        let on_wait = || {
             progress.touch(stored);
-            tokio::select! { biased;
-                installed = &mut installed => return installed,
-                () = Rt::sleep(RETRY) => {}
-            }
+            self.note_advance();
+        };
+        while_busy(self.call(SNAPSHOT_END, end, true, INSTALL_TIMEOUT), on_wait).await
+    }
+}
+
+/// Waits for work that has no progress to observe, and calls `on_wait` regularly meanwhile.
+async fn while_busy<T>(work: impl Future<Output = T>, mut on_wait: impl FnMut()) -> T {
+    tokio::pin!(work);
+    loop {
+        tokio::select! { biased;
+            done = &mut work => return done,
+            () = Rt::sleep(RETRY) => on_wait(),
         }
     }
 }

@@ -38,6 +38,7 @@ pub const MODULES: &[(&str, &[&str], Layers)] = &[
                 "pauses",
                 "peers",
                 "served_routes",
+                "stuck_copies",
                 "upstream_history",
             ],
             &["work"],

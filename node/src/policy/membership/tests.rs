@@ -89,4 +89,9 @@ fn an_addition_is_done_only_when_the_new_node_has_its_shards() {
     let mut cut = before();
     cut.status_mut(2).hosting_mut().silent_peers = [4].into();
     assert_waits(&cut, "node 2 does not hear from node 4");
+
+    let mut stuck = before();
+    let targets = [0, 1].map(|shard| (RaftGroup::of(shard), [4].into()));
+    stuck.status_mut(1).hosting_mut().stuck_targets = targets.into();
+    assert_waits(&stuck, "shard 0 cannot be copied to node 4");
 }

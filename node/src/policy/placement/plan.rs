@@ -71,7 +71,7 @@ impl<'a> Plan<'a> {
             && let Some(from) = self.worst_voter(group)
             && let Some(to) = self.best_target(group, Some(from))
             && self.can_take(group, to)
-            && self.answers_voters(group, to)
+            && self.is_within_reach(group, to)
             && self.neighbors(group, to, Some(from)) < self.neighbors(group, from, None)
         {
             self.shift(group, from, to);
@@ -155,7 +155,7 @@ impl<'a> Plan<'a> {
             (
                 !self.can_take(group, *node),
                 self.hosts[node].health == Health::Lost,
-                !self.answers_voters(group, *node),
+                !self.is_within_reach(group, *node),
                 self.neighbors(group, *node, leaving),
                 self.excess(*node, self.shards[&group].size.state_bytes),
                 self.hosts[node].health != Health::Steady,
@@ -168,7 +168,7 @@ impl<'a> Plan<'a> {
     fn may_move(&self, group: RaftGroup, from: NodeId, to: NodeId) -> bool {
         !self.voters[&group].contains(&to)
             && self.can_take(group, to)
-            && self.answers_voters(group, to)
+            && self.is_within_reach(group, to)
             && self.excess(to, self.shards[&group].size.state_bytes) == 0
             && self.neighbors(group, to, Some(from)) <= self.neighbors(group, from, None)
             && self.is_movable(group)
@@ -187,10 +187,13 @@ impl<'a> Plan<'a> {
         host.health > Health::Failing && (has_space || self.shards[&group].members.contains(&node))
     }
 
-    /// Whether every voter of a shard hears from a node. Otherwise two leaders would take turns in
-    /// adding and replacing it.
-    fn answers_voters(&self, group: RaftGroup, node: NodeId) -> bool {
-        self.voters[&group].iter().all(|voter| !self.hosts[voter].silent_peers.contains(&node))
+    /// Whether a shard's copy to a node is not stuck, and every voter hears from that node. Otherwise
+    /// two leaders would take turns in adding and replacing it.
+    fn is_within_reach(&self, group: RaftGroup, node: NodeId) -> bool {
+        !self.shards[&group].stuck_targets.contains(&node)
+            && self.voters[&group]
+                .iter()
+                .all(|voter| !self.hosts[voter].silent_peers.contains(&node))
     }
 
     /// The number of a shard's other voters in the zone of `node`, not counting `leaving`.

@@ -12,7 +12,7 @@ fn shards_at(voters: &Placement) -> Shards {
     let facts = |voters: &Nodes| ShardFacts {
         voters: voters.clone(),
         members: voters.clone(),
-        size: ShardSize::default(),
+        ..ShardFacts::default()
     };
     voters.iter().map(|(group, voters)| (*group, facts(voters))).collect()
 }

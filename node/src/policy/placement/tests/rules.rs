@@ -143,3 +143,16 @@ fn a_copy_continues_although_it_uses_up_the_space() {
     case.shards.values_mut().for_each(|shard| _ = shard.members.insert(4));
     assert_eq!(case.placed(), "124");
 }
+
+#[test]
+fn a_stuck_target_is_the_last_resort_of_a_repair_and_gets_no_other_move() {
+    let stuck = |mut case: Case| {
+        case.shards.get_mut(&RaftGroup(1)).unwrap().stuck_targets = nodes([4]);
+        case.placed()
+    };
+    assert_eq!(Case::new("-----", "123").with(Health::Lost, &[2]).placed(), "134");
+    assert_eq!(stuck(Case::new("-----", "123").with(Health::Lost, &[2])), "135");
+    assert_eq!(stuck(Case::new("----", "123").with(Health::Lost, &[2])), "134");
+    assert_eq!(stuck(Case::new("abbc", "123")), "123");
+    assert_eq!(stuck(Case::new("----", "123 123")), "123 124");
+}
