@@ -41,8 +41,8 @@ pub trait IdentityVerifier: fmt::Debug + Send + Sync {
     }
     /// A peer knows a later process with the data directory of this node, so this one must stop.
     fn superseded(&self, _by: NodeId, _reason: &str) {}
-    /// A peer refused the claim of this node.
-    fn claim_refused(&self, by: NodeId, reason: &str);
+    /// A peer, whose own claim is `theirs`, refused the claim of this node.
+    fn claim_refused(&self, by: NodeId, theirs: &IdentityClaim, reason: &str);
     /// This node and the peer accepted each other's claims.
     fn claim_accepted(&self, peer: NodeId);
 }
@@ -58,6 +58,6 @@ impl IdentityVerifier for AcceptAnyPeer {
     fn verify_claim(&self, _: NodeId, _: &IdentityClaim) -> Result<(), String> {
         Ok(())
     }
-    fn claim_refused(&self, _: NodeId, _: &str) {}
+    fn claim_refused(&self, _: NodeId, _: &IdentityClaim, _: &str) {}
     fn claim_accepted(&self, _: NodeId) {}
 }

@@ -203,14 +203,10 @@ impl Peers {
     }
 }
 
-/// Maintains one connection while there are requests for it. With `log_reachability`, logs once
-/// when the peer becomes unreachable, once if its lookups then fail, and once when it is back.
-async fn run(
-    own: LocalIdentity,
-    to: NodeId,
-    log_reachability: bool,
-    mut requests: mpsc::Receiver<Request>,
-) {
+/// Maintains one connection while there are requests for it. The one for Raft's messages
+/// `is_main`: it logs once when the peer becomes unreachable, once if its lookups then fail, and once
+/// when it is back.
+async fn run(own: LocalIdentity, to: NodeId, is_main: bool, mut requests: mpsc::Receiver<Request>) {
     // While the peer is unreachable: whether a failing lookup has been logged.
     let mut unreachable = None;
     while let Some(first) = requests.recv().await {
@@ -220,17 +216,18 @@ async fn run(
         }
         match connect::connect(&own, to).await {
             Ok(stream) => {
-                if log_reachability && unreachable.take().is_some() {
+                if is_main && unreachable.take().is_some() {
                     tracing::info!(node = to, "peer reachable again");
                 }
                 let heard = || own.addresses.note_answer(to);
+                let _open = is_main.then(|| own.addresses.count_connection(to));
                 if let Err(e) = run_connection(stream, first, &mut requests, heard).await {
                     tracing::debug!(peer = to, error = %e, "peer connection closed");
                 }
             }
             Err(e) => {
                 let is_unresolved = connect::unresolved(&own, to).is_some();
-                if log_reachability && unreachable < Some(is_unresolved) {
+                if is_main && unreachable < Some(is_unresolved) {
                     unreachable = Some(is_unresolved);
                     tracing::warn!(node = to, error = %e, "peer unreachable, retrying");
                 }
@@ -362,14 +359,15 @@ async fn write_replies(
 ///
 /// # Errors
 ///
-/// A later process of the node is known.
+/// A later process of the node is known, or an earlier one still answers.
 fn receive_announcement(
     own: &LocalIdentity,
     from: NodeId,
     frame: &Frame,
     replies: &mpsc::Sender<(u64, Vec<u8>)>,
 ) -> io::Result<u64> {
-    let (start, reply) = own.addresses.receive(from, &frame.body)?;
+    let (start, reply) =
+        own.addresses.receive(from, &frame.body).inspect_err(|e| own.log_refusal(e))?;
     // The queue is empty at the start of a connection.
     let _ = replies.try_send((frame.id, reply));
     if own.addresses.is_superseded(from, start) {
@@ -419,32 +417,28 @@ async fn answer(
         exchange_statements(&mut stream, &own.restore_guard, from).await?;
         Ok::<_, io::Error>((Revocable::wrap(stream, &own.secret, secret), from))
     };
-    let (stream, from) =
-        match timeout(HANDSHAKE, handshake).await.map_err(|_| io::ErrorKind::TimedOut)? {
-            Ok(accepted) => accepted,
-            Err(e) => {
-                if own.should_log_refusal(&e.to_string()) {
-                    tracing::warn!(error = %e, "peer refused");
-                }
-                return Err(e);
-            }
-        };
+    let accepted = timeout(HANDSHAKE, handshake).await.map_err(|_| io::ErrorKind::TimedOut)?;
+    let (stream, from) = accepted.inspect_err(|e| own.log_refusal(e))?;
     own.addresses.note_source(from, source);
     let (mut read, write) = tokio::io::split(stream);
     let (replies, ready) = mpsc::channel(1024);
     tokio::spawn(write_replies(write, ready));
-    let (mut input, mut start) = (BytesMut::with_capacity(8192), 0);
+    let (mut input, mut start) = (BytesMut::with_capacity(8192), None);
     let mut part_order = PartOrder::default();
     while read.read_buf(&mut input).await? > 0 {
-        if own.addresses.is_superseded(from, start) {
-            return Err(io::Error::other("a newer process of the node has connected"));
+        if let Some(start) = start {
+            // A peer sends more only if it has accepted the reply to its announcement.
+            own.addresses.note_accepted();
+            if own.addresses.is_superseded(from, start) {
+                return Err(io::Error::other("a newer process of the node has connected"));
+            }
         }
         while let Some(frame) = take_frame(&mut input)? {
             if closing.load(Ordering::SeqCst) {
                 return Ok(());
             }
             if frame.kind == ANNOUNCE {
-                start = receive_announcement(own, from, &frame, &replies)?;
+                start = Some(receive_announcement(own, from, &frame, &replies)?);
                 continue;
             }
             if frame.kind == PING {

@@ -33,8 +33,8 @@ impl Refusals {
         (!reasons.is_empty()).then(|| {
             format!(
                 "connections to other nodes are refused ({}): check that all nodes share a secret \
-                 in --secret-file and accept each other's certificates, and that no address leads \
-                 to another node",
+                 in --secret-file and accept each other's certificates, that no address leads to \
+                 another node or cluster, and that --data is this node's directory",
                 reasons.join("; ")
             )
         })

@@ -3,7 +3,7 @@
 
 mod process;
 
-pub use process::wait_for_mismatch;
+pub use process::{node_config, wait_for_mismatch};
 
 use super::{
     DRIFT_PPM, InvariantViolation, Plan, PlannedStep, Report, Work, checkers::Checker,

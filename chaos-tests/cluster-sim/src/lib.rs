@@ -7,10 +7,12 @@
 //! the nodes and the observations. `node_faults`, `disks`, `workload` and `scenarios` implement the
 //! steps; `baton_raft::faults` injects faults below the nodes. `kafka` is a simulation of its own:
 //! Kafka members whose offsets an upstream cluster stores. So is `node_commands`: every command of
-//! an operator about nodes, and `rewinds`: disks that lose acknowledged writes.
+//! an operator about nodes, `rewinds`: disks that lose acknowledged writes, and `copies`: a second
+//! process of a running node.
 #![cfg(madsim)]
 
 mod checkers;
+mod copies;
 mod coverage;
 mod disks;
 mod events;
@@ -36,6 +38,7 @@ mod workload;
 mod writes;
 
 pub use baton_checkers::{InvariantViolation, linear::Report};
+pub use copies::{CopyCase, Survivor};
 pub use coverage::{cover_events, fault_events, required_events};
 pub use events::BATCH;
 pub use history::ClientHistory;

@@ -11,8 +11,8 @@ use std::{
 
 pub struct PeerVerifier {
     node: Weak<Inner>,
-    /// The peers that refuse this node now, and their reasons.
-    refusals: Mutex<BTreeMap<NodeId, String>>,
+    /// The peers that refuse this node now, and the cluster of each.
+    refusals: Mutex<BTreeMap<NodeId, u128>>,
 }
 
 impl fmt::Debug for PeerVerifier {
@@ -82,32 +82,37 @@ impl IdentityVerifier for PeerVerifier {
         ));
     }
 
-    /// Stops this node if a majority of the cluster refuses it. A single peer may be wrong itself,
-    /// and so may any number of nodes that are still being added.
-    fn claim_refused(&self, by: NodeId, reason: &str) {
+    /// Stops this node if a majority of its own cluster refuses it. A single peer may be wrong
+    /// itself, and so may any number of nodes that are still being added.
+    ///
+    /// Another cluster may merely run at outdated addresses. If this node has the wrong data directory
+    /// instead, it finds no quorum and stays unready. Only a sole voter would serve that directory, so
+    /// it stops if its settings list a node of another cluster.
+    fn claim_refused(&self, by: NodeId, theirs: &IdentityClaim, reason: &str) {
         let Some(inner) = self.node.upgrade() else { return };
         let mut refusals = lock(&self.refusals);
-        if refusals.insert(by, reason.to_string()).is_none() {
+        if refusals.insert(by, theirs.cluster).is_none() {
             tracing::warn!(by, reason, "a peer refuses this node");
         }
-        let members = inner.nodes();
+        let this = inner.config.node;
         let mut voters = inner.group(META).map(|group| group.status().voters).unwrap_or_default();
         if voters.is_empty() {
-            voters.extend(members.keys());
+            voters.extend(inner.nodes().keys());
         }
-        // Another cluster's data directory does not know the nodes in the settings.
-        let is_stranger =
-            |peer| inner.config.peers.contains_key(peer) && !members.contains_key(peer);
-        let count =
-            refusals.keys().filter(|peer| voters.contains(peer) || is_stranger(*peer)).count();
-        if is_majority(count, voters.len()) {
-            inner.fail(format!(
-                "{count} nodes refuse this node: {reason}. The data directory does not belong to \
-                 node {} in this cluster: correct --data or --peers, or join under a new node id \
-                 with an empty data directory",
-                inner.config.node
-            ));
-        }
+        let cluster = self.claim().cluster;
+        let count = voters.iter().filter(|voter| refusals.get(voter) == Some(&cluster)).count();
+        let refusal = if is_majority(count, voters.len()) {
+            format!("{count} nodes refuse this node")
+        } else if voters == [this] && inner.strangers().contains(&by) {
+            format!("node {by} at {} refuses this node", inner.config.peers[&by])
+        } else {
+            return;
+        };
+        inner.fail(format!(
+            "{refusal}: {reason}. The data directory does not belong to node {this} in this \
+             cluster: correct --data or --peers, or join under a new node id with an empty data \
+             directory"
+        ));
     }
 
     fn claim_accepted(&self, peer: NodeId) {

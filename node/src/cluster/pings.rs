@@ -25,7 +25,7 @@ pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn exchange_status(inner: Arc<Inner>) {
     loop {
         let exchange = |node| tokio::spawn(exchange_status_with(inner.clone(), node));
-        let running: Vec<_> = inner.other_nodes().chain(strangers(&inner)).map(exchange).collect();
+        let running: Vec<_> = inner.other_nodes().chain(inner.strangers()).map(exchange).collect();
         let regular = async {
             for exchange in running {
                 // An error means that the node stops.
@@ -43,15 +43,6 @@ pub async fn exchange_status(inner: Arc<Inner>) {
             () = early => {}
         }
     }
-}
-
-/// The nodes in the settings that have never belonged to this cluster. If they refuse this node, it
-/// has another cluster's data directory.
-fn strangers(inner: &Inner) -> Vec<NodeId> {
-    let (image, members) = (inner.meta.image(), inner.nodes());
-    let is_known =
-        |node: &NodeId| members.contains_key(node) || image.directories.contains_key(node);
-    inner.config.peers.keys().copied().filter(|n| *n != inner.config.node && !is_known(n)).collect()
 }
 
 async fn exchange_status_with(inner: Arc<Inner>, node: NodeId) {

@@ -198,6 +198,17 @@ impl Inner {
         self.nodes().into_keys().filter(move |node| *node != this)
     }
 
+    /// The nodes in the settings that have never belonged to this cluster. If they refuse this node,
+    /// it has another cluster's data directory.
+    pub fn strangers(&self) -> Vec<NodeId> {
+        let image = self.meta.image();
+        let members = self.nodes();
+        let is_known =
+            |node: &NodeId| members.contains_key(node) || image.directories.contains_key(node);
+        let listed = self.config.peers.keys().copied();
+        listed.filter(|node| *node != self.config.node && !is_known(node)).collect()
+    }
+
     pub fn raft_groups(&self) -> impl Iterator<Item = RaftGroup> + use<> {
         (0..=self.config.shards).map(RaftGroup)
     }

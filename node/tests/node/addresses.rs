@@ -119,7 +119,7 @@ async fn two_moved_nodes_find_each_other_through_the_third() {
 
 /// The disk of a node returns on another machine, while the former process still runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn later_process_of_a_node_replaces_the_earlier_one() {
+async fn later_process_of_a_node_waits_until_the_earlier_one_has_stopped() {
     let mut w = NodeHarness::start(3).await;
     declare(w.any(1), 6).await;
     wait_until_found(&w).await;
@@ -159,12 +159,43 @@ async fn later_process_of_a_node_replaces_the_earlier_one() {
     let (wal, snapshots) = (w.disks[&3].wal.copy(), w.disks[&3].snapshots.copy());
     w.peers.insert(3, reserve_address());
     w.nodes.insert(3, Node::start(w.config(3), wal, snapshots).await.unwrap());
-    let failure = tokio::time::timeout(PATIENCE, earlier.wait_for_failure());
-    let failure = failure.await.expect("the earlier process ends");
-    assert!(failure.contains("later process") || failure.contains("old copy"), "{failure}");
+    let failure = tokio::time::timeout(Duration::from_secs(3), earlier.wait_for_failure()).await;
+    assert!(failure.is_err(), "{failure:?}");
+    assert!(w.nodes[&3].ready().is_err());
     earlier.shutdown().await;
     wait_until_found(&w).await;
     w.stop_all().await;
+}
+
+/// Node 1 restarts alone, and finds another cluster at the addresses of its peers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_cluster_at_outdated_addresses_stops_no_node() {
+    let mut w = NodeHarness::start(3).await;
+    declare(w.any(1), 6).await;
+    wait_until_found(&w).await;
+    for id in 1..=3 {
+        w.stop(id).await;
+    }
+    let mut other = NodeHarness::start(3).await;
+    let outdated = [2, 3].map(|id| (id, other.peers[&id].clone()));
+    let mut config = w.config(1);
+    config.peers.extend(outdated.clone());
+    let disks = &w.disks[&1];
+    let node = Node::start(config, disks.wal.mount(), disks.snapshots.mount()).await.unwrap();
+    eventually_async("node 1 names both addresses", async || {
+        let reason = node.ready().err().unwrap_or_default();
+        let is_named = outdated.iter().all(|(_, address)| reason.contains(address));
+        if is_named { Ok(()) } else { Err(reason) }
+    })
+    .await;
+
+    w.nodes.insert(1, node);
+    for id in [2, 3] {
+        w.restart(id).await.unwrap();
+    }
+    wait_until_found(&w).await;
+    w.stop_all().await;
+    other.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

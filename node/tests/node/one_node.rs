@@ -246,7 +246,7 @@ async fn silent_members_expire() {
     w.stop(1).await;
 }
 
-/// The majority of the cluster refuses a known node id with the directory of another cluster.
+/// A known node id starts with the directory of another cluster, in which it is the only voter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn data_directory_of_another_cluster_is_refused() {
     let mut w = NodeHarness::start(3).await;
@@ -265,7 +265,7 @@ async fn data_directory_of_another_cluster_is_refused() {
         .await
         .expect("the node is refused");
     assert!(
-        reason.contains("refuse this node") && reason.contains("belongs to cluster"),
+        reason.contains("refuses this node") && reason.contains("belongs to cluster"),
         "{reason}"
     );
     w.stop_all().await;

@@ -43,7 +43,7 @@ impl RaftNode {
 
     /// Counts the starts of this data directory from now on.
     pub async fn begin_to_count_starts(&self) -> io::Result<()> {
-        if self.shared.peers.addresses().announcement("").start > 0 {
+        if self.shared.peers.addresses().start() > 0 {
             return Ok(());
         }
         self.store_start(1).await?;

@@ -5,6 +5,10 @@
 //! connection, the one that the cluster has stored, the one that another node reports, and the one
 //! in the settings of this node. They are tried in this order. Each counts only for a connection
 //! whose handshake has shown the right node.
+//!
+//! A process is a *newcomer* until some peer has accepted it. A newcomer does not displace an earlier
+//! process that still answers, because it may run on a copy of that one's disk. An accepted process
+//! does, at every peer. Otherwise each of the two could complete a quorum with other peers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,6 +24,8 @@ use crate::types::{decode, encode};
 
 /// The first byte of a reply to an announcement.
 const REPLY: u8 = 2;
+/// Follows the announcement of a newcomer. The announcement ends in UTF-8, which lacks this byte.
+const NEWCOMER: u8 = 0xff;
 /// An answer is recent for this long. Nodes send something to each other every second.
 const RECENT: Duration = Duration::from_secs(3);
 
@@ -51,6 +57,8 @@ struct Peer {
     source: Option<IpAddr>,
     /// When the node has last answered this one.
     answered: Option<Instant>,
+    /// Each open connection for Raft's messages has a clone. They close if the node falls silent.
+    connections: Arc<()>,
     /// Changes when new connections should go to another address than the open ones.
     version: u64,
 }
@@ -70,6 +78,10 @@ impl Peer {
         found
     }
 
+    fn is_connected(&self) -> bool {
+        Arc::strong_count(&self.connections) > 1 && self.answers()
+    }
+
     fn answers(&self) -> bool {
         self.answered.is_some_and(|at| at.elapsed() < RECENT)
     }
@@ -81,6 +93,8 @@ struct Known {
     own: Announcement,
     /// A peer has reached this node at its announced address.
     own_is_confirmed: bool,
+    /// A peer has accepted this process.
+    own_is_accepted: bool,
     peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -180,6 +194,11 @@ impl Addresses {
         self.lock().peers.entry(node).or_default().answered = Some(Instant::now());
     }
 
+    /// Counts a connection for Raft's messages to the node as open, until the result is dropped.
+    pub fn count_connection(&self, node: NodeId) -> Arc<()> {
+        self.lock().peers.entry(node).or_default().connections.clone()
+    }
+
     /// Time since the node has last answered this one.
     pub fn time_since_answer(&self, node: NodeId) -> Option<Duration> {
         self.lock().peers.get(&node)?.answered.map(|at| at.elapsed())
@@ -203,15 +222,32 @@ impl Addresses {
 
     // ---- announcements
 
+    /// The number of this process among those that have used the data directory. 0: not counted.
+    pub fn start(&self) -> u64 {
+        self.lock().own.start
+    }
+
     /// What this node says about itself to a node that it has reached at `address`.
-    pub fn announcement(&self, address: &str) -> Announcement {
-        Announcement { reached_at: address.into(), ..self.lock().own.clone() }
+    pub fn announcement(&self, address: &str) -> io::Result<Vec<u8>> {
+        let own = Announcement { reached_at: address.into(), ..self.lock().own.clone() };
+        Ok(self.mark_if_newcomer(encode(&own)?))
+    }
+
+    fn mark_if_newcomer(&self, mut announcement: Vec<u8>) -> Vec<u8> {
+        announcement.extend((!self.lock().own_is_accepted).then_some(NEWCOMER));
+        announcement
     }
 
     /// Takes the announcement of a peer that has connected. Returns its number of starts and the
     /// reply, which is a refusal if a later process of the node is known.
+    ///
+    /// # Errors
+    ///
+    /// The peer is a newcomer that must wait. It gets no refusal, which would be permanent: after an
+    /// ordinary restart, this node only has to notice that the earlier process is gone.
     pub fn receive(&self, from: NodeId, announcement: &[u8]) -> io::Result<(u64, Vec<u8>)> {
         let theirs: Announcement = decode(announcement)?;
+        self.check_newcomer(from, &theirs, announcement)?;
         let accepted = self.accept(from, &theirs);
         if accepted.is_ok() {
             let mut known = self.lock();
@@ -221,7 +257,7 @@ impl Addresses {
         let reply = accepted.map(|()| self.lock().own.clone());
         let mut bytes = vec![REPLY];
         bytes.extend(encode(&reply)?);
-        Ok((theirs.start, bytes))
+        Ok((theirs.start, self.mark_if_newcomer(bytes)))
     }
 
     /// Takes the reply of a peer that this node has connected to. Returns its refusal: this process
@@ -233,9 +269,31 @@ impl Addresses {
     pub fn receive_reply(&self, from: NodeId, reply: &[u8]) -> io::Result<Result<(), String>> {
         let reply = reply.strip_prefix(&[REPLY]).ok_or(io::ErrorKind::InvalidData)?;
         match decode::<Result<Announcement, String>>(reply)? {
-            Ok(theirs) => self.accept(from, &theirs).map(Ok).map_err(io::Error::other),
+            Ok(theirs) => {
+                self.note_accepted();
+                self.check_newcomer(from, &theirs, reply)?;
+                self.accept(from, &theirs).map(Ok).map_err(io::Error::other)
+            }
             Err(refusal) => Ok(Err(refusal)),
         }
+    }
+
+    /// Notes that a peer has accepted this process.
+    pub fn note_accepted(&self) {
+        self.lock().own_is_accepted = true;
+    }
+
+    /// Fails for a newcomer while an earlier process of its node answers.
+    fn check_newcomer(&self, from: NodeId, theirs: &Announcement, bytes: &[u8]) -> io::Result<()> {
+        let is_taken = |peer: &Peer| peer.start < theirs.start && peer.is_connected();
+        if bytes.ends_with(&[NEWCOMER]) && self.lock().peers.get(&from).is_some_and(is_taken) {
+            return Err(io::Error::other(format!(
+                "a second process of node {from} has started at {}, but the first one still \
+                 answers: stop the second one if it runs on a copy of the data directory",
+                theirs.address
+            )));
+        }
+        Ok(())
     }
 
     fn accept(&self, from: NodeId, theirs: &Announcement) -> Result<(), String> {

@@ -14,7 +14,6 @@ use super::revocable::Revocable;
 use super::{ANNOUNCE, HANDSHAKE, put_frame, take_frame, write_out};
 use crate::ids::NodeId;
 use crate::refused_connections::is_refusal;
-use crate::types::encode;
 
 const CONNECT: Duration = Duration::from_millis(500);
 /// An outdated address does no harm, because the handshake shows which node is there.
@@ -33,7 +32,7 @@ pub async fn connect(own: &LocalIdentity, to: NodeId) -> io::Result<BoxStream> {
                 return Ok(stream);
             }
             Err(e) => {
-                refusal = refusal.or_else(|| is_refusal(&e).then(|| e.to_string()));
+                refusal = refusal.or_else(|| is_refusal(&e).then(|| format!("{address}: {e}")));
                 reasons.push(format!("{address}: {e}"));
                 failure = io::Error::new(e.kind(), reasons.join("; "));
             }
@@ -126,7 +125,7 @@ async fn announce(
     address: &str,
 ) -> io::Result<()> {
     let (mut out, mut input) = (BytesMut::new(), BytesMut::new());
-    put_frame(&mut out, 0, 0, ANNOUNCE, &encode(&own.addresses.announcement(address))?);
+    put_frame(&mut out, 0, 0, ANNOUNCE, &own.addresses.announcement(address)?);
     write_out(stream, &mut out).await?;
     let reply = loop {
         if let Some(frame) = take_frame(&mut input)? {

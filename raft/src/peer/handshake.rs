@@ -115,6 +115,12 @@ impl LocalIdentity {
         })
     }
 
+    pub(super) fn log_refusal(&self, error: &io::Error) {
+        if self.should_log_refusal(&error.to_string()) {
+            tracing::warn!(%error, "peer refused");
+        }
+    }
+
     /// Whether to log this refusal. Refused peers reconnect many times a second, so the same reason
     /// is logged every ten seconds.
     pub(super) fn should_log_refusal(&self, reason: &str) -> bool {
@@ -182,13 +188,14 @@ pub(super) async fn connect_handshake(
     {
         return Err(refused("the peer does not know the cluster secret"));
     }
+    let (claim, _) = answer.split_first_chunk().expect("the answer starts with a claim");
+    let claim = IdentityClaim::decode(claim);
     if answer[IdentityClaim::BYTES] != 0 {
         let reason = String::from_utf8_lossy(&reason).into_owned();
-        own.identity.claim_refused(to, &reason);
+        own.identity.claim_refused(to, &claim, &reason);
         return Err(refused(format!("node {to} refused: {reason}")));
     }
-    let (claim, _) = answer.split_first_chunk().expect("the answer starts with a claim");
-    own.identity.verify_reached(to, &IdentityClaim::decode(claim)).map_err(refused)?;
+    own.identity.verify_reached(to, &claim).map_err(refused)?;
     own.identity.claim_accepted(to);
     Ok(())
 }

@@ -29,7 +29,7 @@ impl IdentityVerifier for TestVerifier {
     fn verify_claim(&self, _: NodeId, claim: &IdentityClaim) -> Result<(), String> {
         if claim.cluster == 5 && claim.directory == 13 { Err(self.reason.clone()) } else { Ok(()) }
     }
-    fn claim_refused(&self, by: NodeId, reason: &str) {
+    fn claim_refused(&self, by: NodeId, _: &IdentityClaim, reason: &str) {
         self.events.lock().unwrap().push(format!("{by} refused: {reason}"));
     }
     fn claim_accepted(&self, peer: NodeId) {

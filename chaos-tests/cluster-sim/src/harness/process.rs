@@ -7,15 +7,7 @@ use baton_raft::RaftConfig;
 use madsim::time::sleep;
 use std::{future::pending, sync::Arc, time::Duration};
 
-/// Runs a node until its process ends.
-pub(super) async fn run_node(id: u64, cluster: Arc<Cluster>) {
-    // The simulator releases the addresses of the previous process first.
-    sleep(Duration::from_millis(5)).await;
-    let (wal, snapshots, state) = {
-        let disks = lock(&cluster.disks);
-        let d = &disks[&id];
-        (d.wal.mount(), d.snapshots.mount(), d.state.mount())
-    };
+pub fn node_config(id: u64, cluster: &Cluster) -> NodeConfig {
     let (snapshot_every, checkpoint_ms, directory) =
         cluster.with_control(id, |c| (c.snapshot_every, c.checkpoint_ms, c.directory));
     let usual = RaftConfig::default();
@@ -29,7 +21,7 @@ pub(super) async fn run_node(id: u64, cluster: Arc<Cluster>) {
     };
     let join = !cluster.plan.founders().contains(&id);
     let peers = if join { cluster.members() } else { cluster.plan.founders().collect() };
-    let config = NodeConfig {
+    NodeConfig {
         node: id,
         http_advertise: http(id),
         zone: cluster.plan.has_zones.then(|| (id % ZONES).to_string()),
@@ -44,7 +36,19 @@ pub(super) async fn run_node(id: u64, cluster: Arc<Cluster>) {
         history_budget: if cluster.plan.has_warm_group { u64::MAX } else { 32 << 10 },
         place_shards: cluster.plan.nodes_change || cluster.plan.has_zones,
         ..NodeConfig::default()
+    }
+}
+
+/// Runs a node until its process ends.
+pub(super) async fn run_node(id: u64, cluster: Arc<Cluster>) {
+    // The simulator releases the addresses of the previous process first.
+    sleep(Duration::from_millis(5)).await;
+    let (wal, snapshots, state) = {
+        let disks = lock(&cluster.disks);
+        let d = &disks[&id];
+        (d.wal.mount(), d.snapshots.mount(), d.state.mount())
     };
+    let config = node_config(id, &cluster);
     let node = match Node::start_with_state(config, wal, snapshots, &state).await {
         Ok(node) => node,
         Err(e) => return stop_node(&cluster, id, format!("does not start: {e}")),

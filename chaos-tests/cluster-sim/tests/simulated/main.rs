@@ -6,6 +6,8 @@ mod balance;
 #[cfg(madsim)]
 mod cluster;
 #[cfg(madsim)]
+mod copies;
+#[cfg(madsim)]
 mod history;
 #[cfg(madsim)]
 mod kafka;

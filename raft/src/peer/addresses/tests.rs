@@ -78,7 +78,8 @@ fn address_counts_only_where_the_node_answers() {
     for listens_only in ["0.0.0.0:7400", "[::]:7400", ""] {
         let known = Addresses::new(listens_only);
         known.receive(3, &says(0, "", listens_only)).unwrap();
-        assert_eq!((known.announcement("").address, known.in_use(1)), (String::new(), [].into()));
+        let announced: Announcement = decode(&known.announcement("").unwrap()).unwrap();
+        assert_eq!((announced.address, known.in_use(1)), (String::new(), [].into()));
     }
 }
 
@@ -102,4 +103,29 @@ fn earlier_process_of_a_node_does_not_take_its_place() {
 
     let refusal = [vec![REPLY], encode(&Err::<Announcement, _>("why")).unwrap()].concat();
     assert_eq!(known.receive_reply(3, &refusal).unwrap(), Err("why".into()));
+}
+
+#[test]
+fn newcomer_waits_while_the_earlier_process_answers_unless_a_peer_has_accepted_it() {
+    let connected = || {
+        let known = addresses();
+        assert!(accepts(&known, 7, "original"));
+        known.note_reached(3, "original");
+        let connection = known.count_connection(3);
+        (known, connection)
+    };
+    let copy = Addresses::new("copy");
+    copy.set_start(8);
+    let call = |peer: &Addresses| peer.receive(3, &copy.announcement("").unwrap());
+    let (first, _connection) = connected();
+    assert!(call(&first).is_err());
+    let (_, reply) = copy.receive(1, &first.announcement("copy").unwrap()).unwrap();
+    assert!(first.receive_reply(3, &reply).is_err(), "whichever side has connected");
+    assert!(!first.is_superseded(3, 7) && first.candidates(3)[0] == "original");
+
+    let (second, connection) = connected();
+    drop(connection);
+    let (_, reply) = call(&second).unwrap();
+    assert_eq!(copy.receive_reply(2, &reply).unwrap(), Ok(()));
+    assert!(call(&first).is_ok() && first.is_superseded(3, 7));
 }
