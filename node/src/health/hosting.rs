@@ -45,6 +45,7 @@ impl Inner {
                 .other_nodes()
                 .filter(|node| self.peer(*node).current().is_none())
                 .collect(),
+            stuck_targets,
         }
     }
 }

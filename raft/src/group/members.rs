@@ -165,7 +165,7 @@ impl GroupHandle {
             last < metrics.last_log_index
                 && !self.shared.leader_contact.advances.is_advancing(node, Instant::now())
         };
-        let learners = metrics.membership_config.membership().learner_ids();
+        let learners = metrics.membership_config.membership().non_write_voter_ids();
         learners.map(|node| (node, is_waiting(node))).collect()
     }
 
