@@ -63,8 +63,9 @@ const LONG_TESTS: [&str; 5] = [
     "stores::idle_pages",
 ];
 /// Simulations that README's test command leaves out.
-const LONG_SIMULATIONS: [&str; 8] = [
+const LONG_SIMULATIONS: [&str; 9] = [
     "balance::",
+    "copies::",
     "cluster::removal_finishes",
     "cluster::runs_of_one_seed",
     "cluster::node_commands",

@@ -15,8 +15,7 @@ use super::{
 };
 use baton_node::Node;
 use baton_raft::{RaftConfig, faults};
-use futures_util::FutureExt;
-use madsim::runtime::Runtime;
+use madsim::{runtime::Runtime, task::NodeId};
 use std::sync::Arc;
 
 const COPY_IP: [u8; 4] = [10, 0, 0, 33];
@@ -63,8 +62,8 @@ impl CopyCase {
         until("the leader moves", 5_000, || cluster.leader(0) == Some(self.leader)).await?;
         // The copy is refused anyway if it lacks an entry.
         pause(3_000).await;
-        let copy = start_copy(&cluster).await?;
-        let has_copy_failed = || copy.wait_for_failure().now_or_never().is_some();
+        let (copy, host) = start_copy(&cluster).await?;
+        let has_copy_failed = || cluster.sim.is_exit(host);
         pause(20_000).await;
         if !NODES.into_iter().all(is_ready) || copy.ready().is_ok() || has_copy_failed() {
             return Err(format!("the copy has not simply waited: {:?}", copy.ready()));
@@ -79,18 +78,16 @@ impl CopyCase {
         if let Some((_, violation)) = cluster.observed().broken.take() {
             return Err(violation.to_string());
         }
-        Ok(if cluster.is_up(3) {
-            Survivor::Original
-        } else if copy.ready().is_ok() {
-            Survivor::Copy
-        } else {
-            Survivor::Neither
-        })
+        match (cluster.is_up(3), has_copy_failed()) {
+            (true, _) => Ok(Survivor::Original),
+            (false, true) => Ok(Survivor::Neither),
+            (false, false) => copy.ready().map(|()| Survivor::Copy),
+        }
     }
 }
 
 /// Starts the copy on a host of its own, which stops when the process fails.
-async fn start_copy(cluster: &Arc<Cluster>) -> Result<Node, String> {
+async fn start_copy(cluster: &Arc<Cluster>) -> Result<(Node, NodeId), String> {
     let disks = disks(cluster, 3).copy();
     let mut config = node_config(3, cluster);
     config.peers.insert(3, COPY_ADDRESS.into());
@@ -102,12 +99,14 @@ async fn start_copy(cluster: &Arc<Cluster>) -> Result<Node, String> {
     });
     let copy = started.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
     host.spawn(check_lease_repeatedly(3, 0, copy.clone(), cluster.clone()));
-    let (watched, sim) = (copy.clone(), cluster.sim.clone());
+    let watched = copy.clone();
+    let sim = cluster.sim.clone();
+    let host = host.id();
     cluster.spawn_on_admin(async move {
         watched.wait_for_failure().await;
-        sim.kill(host.id());
+        sim.kill(host);
     });
-    Ok(copy)
+    Ok((copy, host))
 }
 
 async fn until(what: &str, limit: Ms, holds: impl Fn() -> bool) -> Result<(), String> {

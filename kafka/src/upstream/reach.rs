@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use std::{io::ErrorKind, time::Duration};
 use tokio::{
     sync::watch,
-    time::{Instant, timeout_at},
+    time::{Instant, timeout},
 };
 
 /// The watcher has an answer at least this often, unless it paces itself for a large cluster.
@@ -33,9 +33,9 @@ enum Outcome {
 pub async fn report(config: UpstreamConfig, node: Node, mut answers: watch::Receiver<Duration>) {
     let mut has_answered = false;
     let mut is_failing = false;
-    let mut next_probe = Instant::now() + QUIET;
+    let mut pause = QUIET;
     loop {
-        let mut outcome = match timeout_at(next_probe, answers.changed()).await {
+        let mut outcome = match timeout(pause, answers.changed()).await {
             Ok(Ok(())) => Outcome::Answered(*answers.borrow_and_update()),
             Ok(Err(_)) => return,
             Err(_) if is_failing => Outcome::Silent,
@@ -57,20 +57,22 @@ pub async fn report(config: UpstreamConfig, node: Node, mut answers: watch::Rece
             Outcome::Closed | Outcome::Silent => node.note_upstream_silence(began.elapsed()),
         }
         is_failing = !matches!(outcome, Outcome::Answered(_));
-        next_probe = if is_failing { began + RETRY_INTERVAL } else { Instant::now() + QUIET };
+        pause = if is_failing { RETRY_INTERVAL.saturating_sub(began.elapsed()) } else { QUIET };
     }
 }
 
 /// Asks the `count` most promising brokers at once.
 async fn probe(config: &UpstreamConfig, count: usize, limit: Duration) -> Outcome {
-    let end = Instant::now() + limit;
+    let began = Instant::now();
     let addresses = config.addresses.in_order(&config.bootstrap);
     let mut attempts = FuturesUnordered::new();
     for address in addresses.iter().take(count) {
         attempts.push(ask(config, address));
     }
     let mut outcome = Outcome::Silent;
-    while let Ok(Some(result)) = timeout_at(end, attempts.next()).await {
+    while let Ok(Some(result)) =
+        timeout(limit.saturating_sub(began.elapsed()), attempts.next()).await
+    {
         match result {
             Ok(took) => return Outcome::Answered(took),
             Err(error) if is_closed_by_broker(&error) => outcome = Outcome::Closed,

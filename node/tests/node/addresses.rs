@@ -176,7 +176,7 @@ async fn another_cluster_at_outdated_addresses_stops_no_node() {
     for id in 1..=3 {
         w.stop(id).await;
     }
-    let mut other = NodeHarness::start(3).await;
+    let other = NodeHarness::start(3).await;
     let outdated = [2, 3].map(|id| (id, other.peers[&id].clone()));
     let mut config = w.config(1);
     config.peers.extend(outdated.clone());

@@ -48,7 +48,7 @@ pub const MODULES: &[(&str, &[&str], Layers)] = &[
     ),
     (
         "node",
-        &["policy_tests", "requests"],
+        &["requests"],
         &[&["forward", "meta_leader"], &["leader"], &["aborted_polls", "gateway_calls", "routing"]],
     ),
     (
@@ -184,7 +184,7 @@ const NODE_LAYERS: Layers = &[
     &["messages"],
     &["view"],
     &["policy", "state"],
-    &["requests"],
+    &["policy_tests", "requests"],
     &["health"],
     &["cluster", "reads"],
     &["metrics", "peer_requests"],
