@@ -48,7 +48,7 @@ impl Balancer {
         let may_move = |group| {
             self.due_since.get(&group).is_some_and(|since| !awaits_expiry(inner, group, *since))
         };
-        view.next_balancing_move(this, may_move)
+        view.next_steady_move(this, may_move)
     }
 
     /// Notes that a transfer has failed.

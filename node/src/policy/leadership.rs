@@ -99,8 +99,32 @@ impl View {
         led
     }
 
-    /// The next shard that `leader` should pass on to even out the leaderships, and to whom. It
-    /// chooses among its shards that `may_move`.
+    /// Like [`next_balancing_move`](Self::next_balancing_move), for the steady shards. Of its own,
+    /// `leader` considers those for which `is_due` holds.
+    ///
+    /// A move may be the first of several through other nodes. If one of those could not pass its
+    /// shard on, or did not hear from the node at the end, it would return a shard instead. The two
+    /// would then take turns forever.
+    pub fn next_steady_move(
+        &self,
+        leader: NodeId,
+        is_due: impl Fn(RaftGroup) -> bool,
+    ) -> Option<(RaftGroup, NodeId)> {
+        let working = self.working();
+        let hears_all = |node: NodeId| {
+            working
+                .iter()
+                .flat_map(|peer| self.link(node, *peer))
+                .all(|link| link.steady_ms >= self.steady_ms)
+        };
+        self.next_balancing_move(leader, |group| {
+            let is_willing = |node| if node == leader { is_due(group) } else { hears_all(node) };
+            self.groups[&group].leader.is_some_and(is_willing) && self.is_steady(group)
+        })
+    }
+
+    /// The next shard that `leader` should pass on to even out the leaderships, and to whom. Only the
+    /// shards that `may_move` can change their leader.
     pub fn next_balancing_move(
         &self,
         leader: NodeId,
@@ -116,7 +140,7 @@ impl View {
             targets.retain(|n| self.fitness(*n, group) >= least && self.may_campaign(*n, group));
             // It would hand the shard back, unless Kafka is at fault.
             targets.retain(|node| !is_cut_from_kafka(*node) || is_cut_from_kafka(current));
-            if current == leader && !may_move(group) {
+            if !may_move(group) {
                 targets.clear();
             }
             leaders.insert(group, (current, targets));
@@ -133,7 +157,8 @@ impl View {
         };
         let ms = self.steady_ms;
         ready.as_ref() == Some(voters)
-            && voters.iter().filter_map(|node| self.vitals(*node)).all(|vitals| {
+            && voters.iter().all(|node| {
+                let Some(vitals) = self.vitals(*node) else { return false };
                 let links = voters.iter().filter_map(|node| vitals.links.get(node));
                 vitals.has_meta_leader
                     && links.chain([&vitals.disk]).all(|part| part.steady_ms >= ms)

@@ -14,7 +14,7 @@ use crate::{
     view::{GroupFacts, NodeState, View},
     voters::Nodes,
 };
-use baton_raft::NodeId;
+use baton_raft::{Condition, NodeId};
 use plan::Plan;
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub struct Host {
     pub budget_bytes: u64,
     /// The disk space that further replicas can use.
     pub disk_bytes: u64,
-    /// The nodes that do not answer it. As a leader, it would replace them.
+    /// The nodes that do not answer it, or only at times. As a leader, it would replace them.
     pub silent_peers: Nodes,
 }
 
@@ -106,7 +106,10 @@ impl View {
         };
         let Some(facts) = self.nodes.get(&node) else { return Host { health, ..Host::default() } };
         let Some(hosting) = facts.hosting() else { return Host { health, ..Host::default() } };
-        let is_current = facts.current().is_some();
+        let mut silent_peers = self.flapping_peers(node);
+        if facts.current().is_some() {
+            silent_peers.extend(&hosting.silent_peers);
+        }
         Host {
             health,
             zone: hosting.zone.clone(),
@@ -115,8 +118,25 @@ impl View {
                 .total_bytes
                 .saturating_sub(self.local.metadata_bytes),
             disk_bytes: hosting.spare_disk_bytes.unwrap_or(u64::MAX),
-            silent_peers: if is_current { hosting.silent_peers.clone() } else { Nodes::new() },
+            silent_peers,
         }
+    }
+
+    /// The peers whose link to `node` keeps failing, although both ends have steady links to others.
+    /// If all links of one end have failed, that node was away, and its zone needs it back at once.
+    fn flapping_peers(&self, node: NodeId) -> Nodes {
+        let is_steady = |link: &Condition| link.steady_ms >= self.steady_ms;
+        let has_steady_link = |end: NodeId| {
+            let mut peers =
+                self.nodes.keys().filter(|peer| **peer != end && self.vitals(**peer).is_some());
+            peers.any(|peer| self.link(end, *peer).all(is_steady))
+        };
+        let is_flapping = |peer: &NodeId| {
+            self.link(node, *peer).any(|link| link.is_flapping && !is_steady(link))
+                && has_steady_link(node)
+                && has_steady_link(*peer)
+        };
+        self.nodes.keys().copied().filter(is_flapping).collect()
     }
 }
 

@@ -140,7 +140,7 @@ impl Cluster {
                 }
                 moves.push((*group, successors[0]));
             }
-            let balancing = view.next_balancing_move(node, |g| view.is_steady(g));
+            let balancing = view.next_steady_move(node, |_| true);
             if let Some((group, to)) = balancing.filter(|_| handovers.is_empty()) {
                 assert!(view.fitness(to, group) >= view.fitness(node, group), "{self:?}");
                 moves.push((group, to));
