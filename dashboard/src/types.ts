@@ -729,6 +729,7 @@ export type ShardView = {
   shard: number;
   state_bytes?: number;
   stopped: string | null;
+  stuck_targets?: Array<number>;
   term: number;
   voters: Array<number>;
 };

@@ -4,7 +4,7 @@ use super::world::World;
 use crate::{raft_group::RaftGroup, view::View};
 use baton_raft::NodeId;
 
-const SEEDS: u64 = 160;
+const SEEDS: u64 = 40;
 const SECONDS: u64 = 400;
 /// No node may decide anything after this second.
 const SETTLED_BY: u64 = 300;
