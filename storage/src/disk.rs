@@ -96,6 +96,11 @@ impl Disk for RealDisk {
     #[cfg(target_os = "linux")]
     fn has_room(&self, bytes: u64) -> bool {
         use std::os::{fd::AsRawFd, unix::fs::OpenOptionsExt};
+        // Allocating memory costs about a millisecond of CPU time per MiB. A node with a CPU limit
+        // would then be throttled for so long that it loses its leaderships.
+        if is_in_memory(&self.directory) {
+            return self.free_bytes().is_ok_and(|free| free >= bytes);
+        }
         let mut options = fs::File::options();
         options.write(true).custom_flags(libc::O_TMPFILE);
         let is_full = |e: io::Error| as_full(e).kind() == io::ErrorKind::StorageFull;
@@ -109,6 +114,18 @@ impl Disk for RealDisk {
         // SAFETY: the file is open during the call, which accesses no memory.
         let allocated = unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, length) } == 0;
         allocated || !is_full(io::Error::last_os_error())
+    }
+}
+
+/// Whether a directory is on tmpfs.
+#[cfg(target_os = "linux")]
+fn is_in_memory(directory: &Path) -> bool {
+    let Ok(path) = std::ffi::CString::new(directory.as_os_str().as_bytes()) else { return false };
+    let mut stat = std::mem::MaybeUninit::<libc::statfs>::uninit();
+    // SAFETY: `path` ends with a zero byte, and a successful call initializes the whole structure.
+    unsafe {
+        libc::statfs(path.as_ptr(), stat.as_mut_ptr()) == 0
+            && i128::from(stat.assume_init().f_type) == i128::from(libc::TMPFS_MAGIC)
     }
 }
 
