@@ -18,6 +18,8 @@ tests:
       - {series: 'baton_node_sick{instance="a", node_id="3"}', values: 1x4 0x56}
       - {series: 'baton_stalled_nodes{instance="a"}', values: 0x60}
       - {series: 'baton_clock_offset_seconds{instance="a"}', values: -1x60}
+      # One burst of joins.
+      - {series: 'baton_shed_total{instance="a", kind="join"}', values: 0x8 50 100x50}
       - {series: 'baton_state_bytes{instance="a"}', values: 7x60}
       - {series: 'baton_state_budget_bytes{instance="a"}', values: 10x60}
       - {series: 'baton_group_loading_partitions{instance="c", group="billing"}', values: 9x60}
@@ -41,6 +43,7 @@ tests:
       - {series: 'baton_raft_has_quorum{instance="b", raft_group="shard-1"}', values: 0x60}
       - {series: 'baton_quarantined_groups{instance="b"}', values: 1x60}
       - {series: 'baton_node_sick{instance="b", node_id="3"}', values: 1x15 0 1x44}
+      - {series: 'baton_shed_total{instance="b", kind="commit"}', values: 0+9x60}
       - {series: 'baton_stalled_nodes{instance="b"}', values: 1x60}
       - {series: 'baton_clock_offset_seconds{instance="b"}', values: -6x60}
       - {series: 'baton_state_bytes{instance="b"}', values: 9x60}
@@ -72,6 +75,7 @@ tests:
           - {labels: '{alertname="BatonNodeNotReady"}', value: 1}
           - {labels: '{alertname="BatonNodeStalled"}', value: 1}
           - {labels: '{alertname="BatonNodeSick"}', value: 1}
+          - {labels: '{alertname="BatonNodeSheddingLoad"}', value: 1}
           - {labels: '{alertname="BatonStateNearBudget"}', value: 1}
           - {labels: '{alertname="BatonConnectionsNearLimit"}', value: 1}
           - {labels: '{alertname="BatonClockWrong"}', value: 1}

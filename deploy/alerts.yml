@@ -66,6 +66,15 @@ groups:
             {{- range printf "max by (reason) (max_over_time(baton_node_sickness{cluster=%q, namespace=%q, node_id=%q}[1m]))" $labels.cluster $labels.namespace $labels.node_id | query }} {{ .Labels.reason }}{{ end }}
           action: "Run `baton health` for the details."
           runbook_url: "docs/operations/runbook.md#batonnodesick"
+      - alert: BatonNodeSheddingLoad
+        # A burst of joins can be refused for some seconds. The range must be shorter than the wait.
+        expr: sum without (kind) (increase(baton_shed_total[1m])) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Baton node {{ $labels.instance }} is shedding load"
+          action: "Give the node more CPU, or let workers commit less often."
+          runbook_url: "docs/operations/runbook.md#batonnodesheddingload"
       - alert: BatonStateNearBudget
         expr: baton_state_bytes > 0.8 * baton_state_budget_bytes
         for: 1m

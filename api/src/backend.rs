@@ -52,6 +52,13 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         shard: u16,
     ) -> impl Future<Output = Result<ShardState, BackendError>> + Send;
+    /// Waits until the node has CPU time for a read.
+    fn admit_read(
+        &self,
+        _group: Option<GroupId>,
+    ) -> impl Future<Output = Result<(), BackendError>> + Send {
+        std::future::ready(Ok(()))
+    }
     /// The budget that all reads share.
     fn read_budget(&self) -> ReadBudget;
     /// The estimated size of a read of one group, in bytes.
@@ -126,6 +133,8 @@ pub enum BackendError {
     Meta(MetaError),
     /// No leader responded in time. The outcome is unknown.
     Unavailable { reason: String, leader_http: Option<String>, retry_after_ms: u64 },
+    /// As `Unavailable`, but the cause is load.
+    Overloaded { reason: String, leader_http: Option<String>, retry_after_ms: u64 },
 }
 
 /// A page of the groups of all shards.

@@ -5,7 +5,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use baton_api_types::{LEADER_HEADER, OutOfRange, PROBLEM_JSON, Problem, code};
+use baton_api_types::{LEADER_HEADER, LOAD_LIMIT, OutOfRange, PROBLEM_JSON, Problem, code};
 use baton_coordinator::{
     command::{GroupError as G, STATE_LIMIT},
     types::topics::MetaError as M,
@@ -42,6 +42,9 @@ pub fn problem_of(error: &BackendError) -> Problem {
         BackendError::Meta(e) => meta_problem(e),
         BackendError::Unavailable { reason, retry_after_ms, .. } => {
             Problem::new(code::UNAVAILABLE, reason).after(*retry_after_ms)
+        }
+        BackendError::Overloaded { reason, retry_after_ms, .. } => {
+            Problem::new(code::UNAVAILABLE, reason).at_limit(LOAD_LIMIT).after(*retry_after_ms)
         }
     }
 }
@@ -156,8 +159,11 @@ impl From<Problem> for ApiError {
 impl From<BackendError> for ApiError {
     fn from(r: BackendError) -> ApiError {
         let problem = problem_of(&r);
-        let leader =
-            if let BackendError::Unavailable { leader_http, .. } = r { leader_http } else { None };
+        let leader = match r {
+            BackendError::Unavailable { leader_http, .. }
+            | BackendError::Overloaded { leader_http, .. } => leader_http,
+            BackendError::Group(_) | BackendError::Meta(_) => None,
+        };
         ApiError(Box::new((problem, leader)))
     }
 }

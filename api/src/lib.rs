@@ -56,4 +56,4 @@ pub use limits::{BODY_MAX, HEADERS_MAX, LARGE_BODY_MAX, PAGE_MAX, TIMEOUT_MS, TI
 pub use openapi::document as openapi_document;
 pub use readings::{Readings, TakeReadings};
 pub use routes::{authenticated_router, node_router, router, starting_router};
-pub use serve::{CONNECTIONS_MAX, serve, serve_limited, serve_until};
+pub use serve::{CONNECTIONS_MAX, SharedLimits, serve, serve_limited, serve_until};

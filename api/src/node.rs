@@ -26,6 +26,9 @@ impl From<RequestError> for BackendError {
             RequestError::Unavailable { reason, leader_http, retry_after_ms } => {
                 BackendError::Unavailable { reason, leader_http, retry_after_ms }
             }
+            RequestError::Overloaded { reason, leader_http, retry_after_ms } => {
+                BackendError::Overloaded { reason, leader_http, retry_after_ms }
+            }
         }
     }
 }
@@ -92,6 +95,9 @@ impl Backend for Node {
 
     fn lacks_quorum(&self, replicas: &Replicas) -> bool {
         Node::lacks_quorum(self, replicas)
+    }
+    async fn admit_read(&self, group: Option<GroupId>) -> Result<(), BackendError> {
+        Ok(Node::admit_read(self, group).await?)
     }
     fn read_budget(&self) -> ReadBudget {
         Node::read_budget(self).clone()
@@ -217,6 +223,7 @@ fn cluster(v: ClusterStatus) -> api::ClusterView {
         sickness_code: n.sickness.as_ref().map(|sickness| sickness.code.into()),
         sickness: n.sickness.map(|sickness| sickness.text),
         divergence: n.divergence,
+        shedding_load: n.is_shedding,
         principals_differ: differing.contains(&n.id),
         clock_offset_ms: n.clock_offset_ms,
         cluster_name: n.profile.cluster_name,

@@ -140,6 +140,19 @@ async fn around_request<B: Backend>(
     response
 }
 
+/// Probes, metrics and the cluster's status never wait, so that an operator can see an overload. Nor
+/// does a backup, which is audited.
+fn is_deferrable_read(request: &Request) -> bool {
+    let path = request.uri().path();
+    match *request.method() {
+        Method::GET | Method::HEAD => {
+            path.starts_with("/v1/") && !matches!(path, "/v1/cluster" | "/v1/backup")
+        }
+        Method::POST => path.ends_with("/plan"),
+        _ => false,
+    }
+}
+
 /// Runs the handler of a request that is allowed, for as long as it is.
 async fn respond<B: Backend>(
     node: &B,
@@ -149,6 +162,9 @@ async fn respond<B: Backend>(
 ) -> Result<Response, ApiError> {
     origin::check(&request, authenticator.is_some(), || dashboard::node_addresses(node))?;
     let access::Allowed { audit, permit } = access::authorize(authenticator, &mut request)?;
+    if is_deferrable_read(&request) {
+        node.admit_read(group_in(request.uri().path())).await?;
+    }
     let handler = async {
         let ticket = match ticket_header::ticket_of(node, &request) {
             Ok(ticket) => ticket,

@@ -4,6 +4,7 @@
 //! No connection waits for another one.
 
 mod heads;
+mod opening;
 #[cfg(not(madsim))]
 mod reserved;
 
@@ -13,12 +14,13 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
 };
 use baton_api_types::{PROBLEM_JSON, Problem, code};
-use baton_node::{ClientSocket, Pool, Slot};
+use baton_node::{ClientSocket, Pacer, Pool, Slot};
 use baton_security::{NodeTls, RequestBudget, Stream};
 use heads::{HEAD_BUFFER, HeadSize, MeteredStream};
 use http_body_util::BodyExt;
 use hyper::service::{Service, service_fn};
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
+use opening::{Opener, accept_tls};
 use std::{
     future::Future,
     pin::pin,
@@ -41,9 +43,6 @@ pub const CONNECTIONS_MAX: usize = 20_000;
 const EVICT_AFTER: Duration = Duration::from_secs(1);
 /// Time limit for open requests when the server stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for the first byte of a client that must use TLS.
-#[cfg(not(madsim))]
-const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Limits for slow and idle connections. The simulation does not use them.
 #[derive(Clone, Copy)]
@@ -86,11 +85,18 @@ pub async fn serve_limited(
     connections_max: usize,
     tls: Option<Arc<NodeTls>>,
 ) {
-    let (leaving, budget) = (std::future::pending(), RequestBudget::default());
-    serve_until(listener, router, leaving, shutdown, connections_max, budget, tls).await
+    let (leaving, limits) = (std::future::pending(), SharedLimits::default());
+    serve_until(listener, router, leaving, shutdown, connections_max, limits, tls).await
 }
 
-/// As `serve_limited`, for a server that shares a request budget and announces its end.
+/// The limits that the HTTP port shares with the rest of its node.
+#[derive(Clone, Default)]
+pub struct SharedLimits {
+    pub budget: RequestBudget,
+    pub pacer: Pacer,
+}
+
+/// As `serve_limited`, for a server that shares its limits and announces its end.
 ///
 /// From the time that `leaving` resolves, the server closes each connection with its next response,
 /// and still accepts new ones. So no client loses a request when it stops, if the node says that it
@@ -101,16 +107,17 @@ pub async fn serve_until(
     leaving: impl Future<Output = ()>,
     shutdown: impl Future<Output = ()>,
     connections_max: usize,
-    budget: RequestBudget,
+    SharedLimits { budget, pacer }: SharedLimits,
     tls: Option<Arc<NodeTls>>,
 ) {
+    let opener = Opener { tls, pacer };
     let pool = Pool::new(connections_max, EVICT_AFTER);
     let slots = &pool.free;
     let stop = Stop::new();
     let mut leaving = pin!(leaving);
     #[cfg(not(madsim))]
     let mut reserved =
-        reserved::ReservedConnections::new(router.clone(), tls.clone(), pool.clone());
+        reserved::ReservedConnections::new(router.clone(), opener.clone(), pool.clone());
     let mut shutdown = pin!(shutdown);
     loop {
         let accepted = tokio::select! { biased;
@@ -123,7 +130,7 @@ pub async fn serve_until(
         };
         match accepted {
             Ok((stream, client)) => match pool.take(Some(client.ip()), 0).await {
-                Some(slot) => spawn_client(stream, &tls, &router, &stop, slot, budget.clone()),
+                Some(slot) => spawn_client(stream, &opener, &router, &stop, slot, budget.clone()),
                 #[cfg(not(madsim))]
                 None => reserved.accept(stream, stop.clone()),
                 #[cfg(madsim)]
@@ -152,19 +159,19 @@ pub async fn serve_until(
 /// crate that calls it.
 fn spawn_client(
     stream: TcpStream,
-    tls: &Option<Arc<NodeTls>>,
+    opener: &Opener,
     router: &Router,
     stop: &Stop,
     slot: Arc<Slot>,
     budget: RequestBudget,
 ) {
-    let (router, tls, stop) = (router.clone(), tls.clone(), stop.clone());
+    let (router, opener, stop) = (router.clone(), opener.clone(), stop.clone());
     tokio::spawn(async move {
         let keep_alive = KeepAlive::new(KEEP_ALIVE, slot.pool.free.clone(), slot.pool.max);
         let admitted = Some((&slot, budget));
         let socket = ClientSocket::of(&stream);
         let served =
-            pin!(serve_client(stream, tls, router, stop, IDLE_LIMITS, keep_alive, admitted));
+            pin!(serve_client(stream, opener, router, stop, IDLE_LIMITS, keep_alive, admitted));
         tokio::select! { biased;
             // A panic, for example in the body of a response, closes only this connection.
             _ = socket.scope(baton_node::catch_panic(served)) => {}
@@ -220,18 +227,18 @@ impl KeepAlive {
 #[cfg(not(madsim))]
 async fn connection(
     stream: TcpStream,
-    tls: Option<Arc<NodeTls>>,
+    opener: Opener,
     router: Router,
     stop: Stop,
     limits: IdleLimits,
 ) {
     let keep_alive = KeepAlive::new(limits.timeout, Arc::new(Semaphore::new(0)), 0);
-    serve_client(stream, tls, router, stop, limits, keep_alive, None).await
+    serve_client(stream, opener, router, stop, limits, keep_alive, None).await
 }
 
 async fn serve_client(
     stream: TcpStream,
-    tls: Option<Arc<NodeTls>>,
+    opener: Opener,
     router: Router,
     stop: Stop,
     limits: IdleLimits,
@@ -251,7 +258,11 @@ async fn serve_client(
     }
     let (address, pool) = (stream.peer_addr().ok(), slot.map(|slot| slot.pool.clone()));
     let mut client = Connection { address, pool, budget, ..Connection::default() };
-    let Some(tls) = tls else {
+    let Some(tls) = opener.tls else {
+        // Boxed to keep the task of an open connection small.
+        if !Box::pin(opener.pacer.admit_connection(&stream, false)).await {
+            return;
+        }
         #[cfg(madsim)]
         let stream = crate::flush_on_write::FlushOnWrite::new(stream);
         return serve_http(stream, client, router, stop, limits, keep_alive, slot).await;
@@ -259,30 +270,12 @@ async fn serve_client(
     // Boxed, because the task of every connection would have room for the state of TLS.
     let accepted = tokio::select! { biased;
         _ = stop.graceful.acquire() => return,
-        accepted = Box::pin(accept_tls(&tls, stream)) => accepted,
+        accepted = Box::pin(accept_tls(&tls, &opener.pacer, stream)) => accepted,
     };
     if let Some((stream, names)) = accepted {
         client.certificate_names = names.into();
         Box::pin(serve_http(stream, client, router, stop, limits, keep_alive, slot)).await;
     }
-}
-
-/// Starts TLS. Returns the DNS names in the certificate of the client too.
-async fn accept_tls(tls: &NodeTls, stream: TcpStream) -> Option<(Box<impl Stream>, Vec<String>)> {
-    let client = stream.peer_addr().ok();
-    #[cfg(not(madsim))]
-    {
-        // TLS starts with a record of type 22, HTTP with a letter.
-        let mut first = [22];
-        let _ = tokio::time::timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first)).await;
-        if first[0].is_ascii_alphabetic() {
-            let why = "this address accepts only TLS: use https://";
-            send_problem(stream, &Problem::new(code::INVALID_REQUEST, why)).await;
-            return None;
-        }
-    }
-    let accepted = tls.accept(stream).await.map(|(stream, names)| (Box::new(stream), names));
-    accepted.inspect_err(|error| tracing::debug!(?client, %error, "TLS handshake failed")).ok()
 }
 
 async fn serve_http(

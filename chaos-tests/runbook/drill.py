@@ -1,8 +1,8 @@
 """Causes the failures of docs/operations/runbook.md, and repairs them with its commands.
 
 `cargo xtask soak runbook` runs all drills, `python3 drill.py WORD ...` those whose section has one
-of the words in its name. Full disks need the permission to mount, wrong clocks libfaketime, and the
-drill with Kafka the built `baton-kafka-clients` and Java.
+of the words in its name. Full disks need the permission to mount, an overload root, wrong clocks
+libfaketime, and the drill with Kafka the built `baton-kafka-clients` and Java.
 """
 
 import json

@@ -5,13 +5,17 @@ import shutil
 import signal
 import socket
 import subprocess
+import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 from cluster import BATON, Node, reserve_port, wait_until
+from cpu_limit import cpu_limit
 from page import Operator
 from recovery import start_until_exit
 
+READERS = 100
 # While the file in HANG exists, no sync returns, as on a detached network volume.
 HANGING_DISK = """
 #include <stdlib.h>
@@ -59,6 +63,29 @@ def sick(operator: Operator) -> None:
         node.start()
     wait_until("the alert", lambda: watcher.metric("baton_node_sick")[2] == 1)
     operator.run("baton health", "Node 3 is sick: it keeps losing contact")
+    cluster.end()
+
+
+def shedding_load(operator: Operator) -> None:
+    cluster, node = operator.cluster, operator.cluster.nodes[0]
+    with cpu_limit(node) as limit, ThreadPoolExecutor(READERS) as readers:
+        cluster.start()
+        limit.set(0.05)
+        has_more_cpu = threading.Event()
+
+        def poll() -> None:
+            while not has_more_cpu.is_set():
+                node.call("/v1/groups")
+
+        for _ in range(READERS):
+            readers.submit(poll)
+        try:
+            operator.run("baton health", "Node 1 is shedding load")
+            limit.set(1)
+        finally:
+            has_more_cpu.set()
+        wait_until("the alert", lambda: any(node.metric("baton_shed_total")))
+        wait_until("it recovers", lambda: "shedding" not in cluster.run("baton health"))
     cluster.end()
 
 
@@ -153,6 +180,7 @@ def lost_volume(operator: Operator) -> None:
 DRILLS: dict[str, tuple[str, Callable[[Operator], None]]] = {
     "BatonNodeStalled": ("new", stalled),
     "BatonNodeSick": ("new", sick),
+    "BatonNodeSheddingLoad": ("new", shedding_load),
     "BatonStateNearBudget": ("new", near_budget),
     "BatonConnectionsNearLimit": ("new", near_connection_limit),
     "A node was added by mistake": ("plain", added_by_mistake),

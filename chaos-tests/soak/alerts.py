@@ -26,6 +26,7 @@ BROKEN = """baton_ready 0
 baton_raft_has_quorum{raft_group="meta"} 0
 baton_stalled_nodes 1
 baton_node_sick{node_id="3"} 1
+baton_shed_total{kind="commit"} NOW
 baton_state_bytes 9
 baton_state_budget_bytes 10
 baton_http_connections 10

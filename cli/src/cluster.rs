@@ -200,6 +200,12 @@ fn names_text(cluster: &ClusterView) -> Option<String> {
 pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
     let stall = n.stall.as_ref().map(|why| format!("Node {} is stalled: {why}.", n.node_id));
     let sickness = n.sickness.as_ref().map(|why| format!("Node {} is sick: {why}.", n.node_id));
+    let shedding = n.shedding_load.then(|| {
+        format!(
+            "Node {} is shedding load to keep its leases: give it more CPU, or commit less often.",
+            n.node_id
+        )
+    });
     let clock = n.clock_offset_ms.filter(|ms| ms.unsigned_abs() > CLOCK_OFFSET_MAX_MS).map(|ms| {
         let direction = if ms > 0 { "ahead of" } else { "behind" };
         let seconds = ms.unsigned_abs() / 1_000;
@@ -233,6 +239,7 @@ pub fn node_problems(n: &NodeView) -> impl Iterator<Item = String> {
         .into_iter()
         .chain(stall)
         .chain(sickness)
+        .chain(shedding)
         .chain(clock)
         .chain(principals)
         .chain(joining)

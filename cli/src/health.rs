@@ -83,6 +83,7 @@ fn node_json(checked: &Checked, view: Option<&ClusterView>) -> serde_json::Value
         "voter": node.map(|n| n.voter),
         "sickness": node.and_then(|n| n.sickness.as_ref()),
         "sickness_code": node.and_then(|n| n.sickness_code.as_ref()),
+        "shedding_load": node.map(|n| n.shedding_load),
     })
 }
 
@@ -337,12 +338,14 @@ mod tests {
     fn json_names_sickness_and_a_missing_vote_without_changing_readiness() {
         let mut view = view(1, &[(1, "a:1"), (2, "b:1")]);
         view.nodes[1].voter = false;
+        view.nodes[1].shedding_load = true;
         view.nodes[1].sickness = Some("its disk keeps hanging".into());
         view.nodes[1].sickness_code = Some("hanging_disk".into());
         let checked = Checked { node: Some(2), address: "b:1".into(), reason: None };
         let expected = serde_json::json!({
             "node_id": 2, "http": "b:1", "ready": true, "reason": null, "voter": false,
             "sickness": "its disk keeps hanging", "sickness_code": "hanging_disk",
+            "shedding_load": true,
         });
         assert_eq!(node_json(&checked, Some(&view)), expected);
     }

@@ -56,6 +56,8 @@ export function clusterProblems(c: ClusterView): Attention[] {
     if (hasWrongClock(n)) add(`node ${n.node_id}`, `its clock is ${clockText(n.clock_offset_ms!)}`);
     if (n.divergence)
       add(`node ${n.node_id}`, `has diverged in ${n.divergence}: keep its data, see the runbook`);
+    if (n.shedding_load)
+      add(`node ${n.node_id}`, 'is shedding load: give it more CPU, or commit less often');
     if (n.principals_differ)
       add(`node ${n.node_id}`, 'its principals differ: give every node the same principals file');
     if (n.cluster_name && n.cluster_name !== c.name) {

@@ -531,6 +531,7 @@ export type NodeView = {
   node_id: number;
   peer: string;
   principals_differ?: boolean;
+  shedding_load?: boolean;
   sickness?: string;
   sickness_code?: string;
   stall: string | null;

@@ -71,7 +71,7 @@ const UNFLUSHED_MAX: usize = 16 << 10;
 /// Largest frame before authentication, as Kafka's default of `sasl.server.max.receive.size`.
 const FIRST_FRAME_MAX: usize = 512 << 10;
 /// Time limit for the first request and for authentication.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// As Kafka's default of `connections.max.idle.ms`.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 const NO_LIMIT: Duration = Duration::from_secs(1 << 32);
@@ -397,6 +397,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             _ => Vec::new(),
         };
         let denied = self.denied(key, version, body).await?;
+        self.session.heartbeats.note_backlog(self.client.buffered() > 0);
         let request = GroupRequest {
             header: header.clone(),
             body: body.to_vec(),

@@ -9,7 +9,7 @@ use crate::{
     relay::Relay,
     upstream::{NodeAddress, Upstream, UpstreamConfig},
 };
-use baton_node::{Pool, Slot};
+use baton_node::{Pacer, Pool, Slot};
 use baton_security::{Authenticator, NodeTls, RequestBudget, is_refused_certificate};
 use std::{
     collections::BTreeMap,
@@ -57,6 +57,8 @@ pub struct GatewayConfig {
     pub connections_max: usize,
     /// Shared with the HTTP port.
     pub budget: RequestBudget,
+    /// The node's pacer, for new connections.
+    pub pacer: Pacer,
 }
 
 impl GatewayConfig {
@@ -216,6 +218,7 @@ impl Gateway {
         }
         let broker = broker.flatten();
         let served = match &self.config.tls {
+            None if !self.config.pacer.admit_connection(&stream, false).await => return,
             None => connection::serve(self, stream, peer.ip(), Entry::from(broker).at(place)).await,
             Some(tls) => self.serve_tls(tls, stream, peer, broker, place).await,
         };
@@ -244,6 +247,14 @@ impl Gateway {
             return Ok(());
         }
         drop(relaying);
+        // A silent client takes no turn.
+        #[cfg(not(madsim))]
+        tokio::time::timeout(connection::LOGIN_TIMEOUT, stream.readable())
+            .await
+            .map_err(std::io::Error::other)??;
+        if !self.config.pacer.admit_connection(&stream, true).await {
+            return Ok(());
+        }
         let (stream, _) =
             tls.accept(stream).await.map_err(|e| match is_refused_certificate(&e) {
                 true => {

@@ -39,6 +39,18 @@ pub fn has_disconnected() -> bool {
     SOCKET.try_with(|socket| socket.is_some_and(is_closed)).unwrap_or(false)
 }
 
+/// Resolves when the client has closed the connection, even if unread data precedes the end.
+#[cfg(all(target_os = "linux", not(madsim)))]
+pub async fn closed(stream: &TcpStream) {
+    // The socket is not registered for urgent data, so only its end satisfies this interest.
+    let _ = stream.ready(tokio::io::Interest::PRIORITY).await;
+}
+
+#[cfg(not(all(target_os = "linux", not(madsim))))]
+pub async fn closed(_: &TcpStream) {
+    std::future::pending().await
+}
+
 /// Unlike a read, this also works if unread data precedes the end, such as TLS's closing alert.
 fn is_closed(fd: RawFd) -> bool {
     #[cfg(target_os = "linux")]

@@ -13,6 +13,9 @@ pub enum RequestError {
     /// No leader, or the outcome is unknown. The caller may send the same request again.
     #[error("{reason}")]
     Unavailable { reason: String, leader_http: Option<String>, retry_after_ms: u64 },
+    /// As `Unavailable`, but the cause is load. The caller should back off, and stay connected.
+    #[error("{reason}")]
+    Overloaded { reason: String, leader_http: Option<String>, retry_after_ms: u64 },
 }
 
 /// Why a change of the metadata failed.

@@ -28,6 +28,7 @@ mod locks;
 mod messages;
 mod metrics;
 mod node;
+mod pacer;
 mod panics;
 mod peer_requests;
 mod policy;
@@ -64,6 +65,7 @@ pub use messages::{
         Sickness, Usage, ZoneTolerance,
     },
 };
+pub use pacer::{Deferrable, Overloaded, Pacer, TURN_WAIT};
 pub use panics::catch_panic;
 pub use pool::{Busy, Pool, Slot};
 pub use read_budget::{

@@ -158,6 +158,11 @@ fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
         "1 for each sick node, with the code of its sickness, as seen by this node.",
         reasons,
     )?;
+    samples.labeled_counter(
+        "baton_shed_total",
+        "Connections, joins, commits and reads that this node has refused during an overload.",
+        inner.pacer.shed().map(|(kind, count)| ([("kind", kind)], count)),
+    )?;
     samples.gauge(
         "baton_diverged_replicas",
         "Raft groups in which this node's data differs from a peer's, and no quorum agrees with it.",

@@ -296,9 +296,9 @@ impl Node {
         self.0.agreed_wall_us().await
     }
 
-    /// The HTTP address of the node that leads the group.
+    /// The HTTP address of the node that leads the group, unless clients should not move there now.
     pub fn leader_http(&self, group: &GroupId) -> Option<String> {
-        self.0.leader_http(self.0.raft_group_of(group))
+        self.0.leader_to_move_to(self.0.raft_group_of(group))
     }
 
     /// The HTTP address of the node that leads the meta group. None while that has no quorum.

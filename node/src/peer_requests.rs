@@ -3,6 +3,7 @@
 use crate::{
     cluster::leaders,
     messages::peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
+    pacer::Overloaded,
     read_budget::{ReadPurpose, SMALL_READ_MAX},
     replica::queue::Outcome,
     state::inner::Inner,
@@ -42,7 +43,7 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
     // Boxed to keep the future of a long poll small.
     match request {
         request if size > SMALL_READ_MAX => Box::pin(read(inner, from, level, request, size)).await,
-        PeerRequest::Request(request) => encode(level, &execute(inner, request).await),
+        PeerRequest::Request(request) => encode(level, &execute(inner, level, request).await),
         request => Box::pin(answer(inner, from, level, request, &body)).await,
     }
 }
@@ -71,7 +72,12 @@ async fn read(
     }
 }
 
-async fn execute(inner: &Inner, request: Box<Request>) -> PeerResponse {
+async fn execute(inner: &Inner, level: FeatureLevel, mut request: Box<Request>) -> PeerResponse {
+    if level >= FeatureLevel::V0_9
+        && let Err(Overloaded { retry_after_ms }) = inner.admit_forwarded(&mut request).await
+    {
+        return PeerResponse::Overloaded { retry_after_ms };
+    }
     let wait = waiting_time(&request);
     match inner.request_local(request, wait).await {
         Outcome::Done(result) => PeerResponse::Done(result),
@@ -94,7 +100,7 @@ async fn answer(
             let own = inner.own_status();
             return encode_status(&PeerResponse::Pong(own.clone()), &own);
         }
-        PeerRequest::Request(request) => execute(inner, request).await,
+        PeerRequest::Request(request) => execute(inner, level, request).await,
         PeerRequest::Meta(_)
         | PeerRequest::MetaWithTicket(..)
         | PeerRequest::MetaTicket(_)

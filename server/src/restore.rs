@@ -432,7 +432,9 @@ async fn send(node: &Node, request: Request) -> Result<()> {
             Ok(Response::KeysChanged(_)) => return Ok(()),
             Ok(_) => bail!("group {}: unexpected response", request.group),
             Err(RequestError::Group(GroupError::Loading { .. }))
-            | Err(RequestError::Unavailable { .. }) => tokio::time::sleep(RETRY_INTERVAL).await,
+            | Err(RequestError::Unavailable { .. } | RequestError::Overloaded { .. }) => {
+                tokio::time::sleep(RETRY_INTERVAL).await
+            }
             Err(RequestError::Group(e)) => return Err(anyhow!("group {}: {e}", request.group)),
         }
     }

@@ -280,7 +280,8 @@ async fn serve(
     let budget = RequestBudget::for_memory(profile.memory);
     tokio::spawn(profile::report(node.clone(), profile));
     if let Some(gateway) = gateway {
-        let gateway = GatewayConfig { budget: budget.clone(), ..gateway };
+        let gateway =
+            GatewayConfig { budget: budget.clone(), pacer: node.pacer().clone(), ..gateway };
         kafka::start(gateway, coordinates_groups, node.clone());
     }
     drop(started);
@@ -292,7 +293,7 @@ async fn serve(
         leaving,
         quitting,
         connections_max,
-        budget,
+        baton_api::SharedLimits { budget, pacer: node.pacer().clone() },
         security.tls,
     ));
     tokio::select! { biased;

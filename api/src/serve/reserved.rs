@@ -1,7 +1,7 @@
 //! Connections above the limit of a node. They serve only health checks, metrics and the status of
 //! the cluster. So a node whose connections are all in use is not taken for a dead one.
 
-use super::{IdleLimits, Stop, connection, reject_connection, too_many_connections};
+use super::{IdleLimits, Opener, Stop, connection, reject_connection, too_many_connections};
 use crate::{caller::Connection, error::ApiError};
 use axum::{
     Router,
@@ -11,7 +11,6 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use baton_node::Pool;
-use baton_security::NodeTls;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, sync::oneshot};
 
@@ -25,17 +24,17 @@ const LIMITS: IdleLimits =
 
 pub struct ReservedConnections {
     router: Router,
-    tls: Option<Arc<NodeTls>>,
+    opener: Opener,
     connections_max: usize,
     /// Open connections, oldest first. Dropping a sender closes its connection.
     open: VecDeque<oneshot::Sender<()>>,
 }
 
 impl ReservedConnections {
-    pub fn new(router: Router, tls: Option<Arc<NodeTls>>, pool: Arc<Pool>) -> Self {
+    pub fn new(router: Router, opener: Opener, pool: Arc<Pool>) -> Self {
         let connections_max = pool.max;
         let router = router.layer(middleware::from_fn_with_state(pool, serve_one));
-        Self { router, tls, connections_max, open: VecDeque::new() }
+        Self { router, opener, connections_max, open: VecDeque::new() }
     }
 
     /// Serves one request of a new connection. If there are too many, the oldest connection is
@@ -47,7 +46,7 @@ impl ReservedConnections {
         }
         let (open, mut closed) = oneshot::channel();
         self.open.push_back(open);
-        let (router, tls) = (self.router.clone(), self.tls.clone());
+        let (router, opener) = (self.router.clone(), self.opener.clone());
         let connections_max = self.connections_max;
         tokio::spawn(async move {
             let mut byte = [0];
@@ -58,7 +57,7 @@ impl ReservedConnections {
                 }
             };
             // With TLS the client could not read the problem.
-            if !has_request && tls.is_some() {
+            if !has_request && opener.tls.is_some() {
                 return;
             }
             if !has_request {
@@ -66,7 +65,7 @@ impl ReservedConnections {
             }
             tokio::select! { biased;
                 _ = closed => {}
-                () = connection(stream, tls, router, stop, LIMITS) => {}
+                () = connection(stream, opener, router, stop, LIMITS) => {}
             }
         });
     }

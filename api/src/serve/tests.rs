@@ -13,7 +13,8 @@ async fn read_until_closed(request: &str) -> String {
     let (stream, _) = listener.accept().await.unwrap();
     client.write_all(request.as_bytes()).await.unwrap();
     let router = Router::new().route("/", axum::routing::get(|| async { "here" }));
-    let (mut read, server) = (String::new(), connection(stream, None, router, Stop::new(), LIMITS));
+    let (mut read, server) =
+        (String::new(), connection(stream, Opener::default(), router, Stop::new(), LIMITS));
     let both = async { tokio::join!(server, client.read_to_string(&mut read)).1.unwrap() };
     tokio::time::timeout(Duration::from_secs(60), both)
         .await
@@ -32,7 +33,7 @@ async fn client_that_reads_nothing_is_disconnected() {
         axum::body::Body::from_stream(chunks)
     };
     let router = Router::new().route("/", axum::routing::get(endless));
-    let server = connection(stream, None, router, Stop::new(), LIMITS);
+    let server = connection(stream, Opener::default(), router, Stop::new(), LIMITS);
     tokio::time::timeout(Duration::from_secs(60), server)
         .await
         .expect("the server closes the connection");
@@ -57,8 +58,15 @@ async fn idle_connection_is_kept_while_others_are_free() {
     let router = Router::new().route("/", axum::routing::get(|| async { "here" }));
     let slots = Arc::new(Semaphore::new(4));
     let keep_alive = KeepAlive::new(Duration::from_secs(3_600), slots.clone(), 4);
-    let server =
-        tokio::spawn(serve_client(stream, None, router, Stop::new(), LIMITS, keep_alive, None));
+    let server = tokio::spawn(serve_client(
+        stream,
+        Opener::default(),
+        router,
+        Stop::new(),
+        LIMITS,
+        keep_alive,
+        None,
+    ));
     for _ in 0..2 {
         client.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
         read_response(&mut client).await;
@@ -86,7 +94,7 @@ async fn leaving_server_closes_connections_with_their_next_response() {
         leaving,
         std::future::pending(),
         9,
-        RequestBudget::default(),
+        SharedLimits::default(),
         None,
     ));
     let mut old = TcpStream::connect(address).await.unwrap();

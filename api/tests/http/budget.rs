@@ -19,7 +19,8 @@ async fn start_small_server() -> (SocketAddr, RequestBudget, Fake) {
     let (fake, budget) = ((0..9).fold(Fake::default(), respond), RequestBudget::for_memory(0));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (at, routes) = (listener.local_addr().unwrap(), router(fake.clone()));
-    tokio::spawn(serve_until(listener, routes, pending(), pending(), 99, budget.clone(), None));
+    let limits = baton_api::SharedLimits { budget: budget.clone(), ..Default::default() };
+    tokio::spawn(serve_until(listener, routes, pending(), pending(), 99, limits, None));
     (at, budget, fake)
 }
 

@@ -196,6 +196,20 @@ async fn an_unavailable_error_names_the_leader_only_if_it_is_known() {
     assert_eq!((a.status, a.header("x-baton-leader")), (503, None));
 }
 
+#[tokio::test]
+async fn only_an_overload_is_marked_as_one() {
+    let (reason, retry_after_ms) = (String::from("why"), 700);
+    let overloaded =
+        BackendError::Overloaded { reason: reason.clone(), leader_http: None, retry_after_ms };
+    let unavailable = BackendError::Unavailable { reason, leader_http: None, retry_after_ms };
+    for (error, is_overload) in [(overloaded, true), (unavailable, false)] {
+        let at = start(&Fake::default().respond(Err(error))).await;
+        let response = call(at, "POST", HEARTBEAT, &heartbeat().to_string()).await;
+        let problem = response.problem(code::UNAVAILABLE);
+        assert_eq!((problem.is_overload(), problem.retry_after_ms), (is_overload, Some(700)));
+    }
+}
+
 #[test]
 fn every_error_of_the_coordinator_has_a_code() {
     use GroupError as G;

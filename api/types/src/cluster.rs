@@ -137,6 +137,10 @@ pub struct NodeView {
     /// True if the node's principals have differed from those of most nodes for 30 s.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub principals_differ: bool,
+    /// True if the node has refused connections, joins, commits or reads in the last 10 s,
+    /// because it was overloaded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shedding_load: bool,
     /// How far its wall clock is ahead of the cluster's; null if unknown.
     #[serde(default)]
     pub clock_offset_ms: Option<i64>,

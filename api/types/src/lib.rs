@@ -36,7 +36,7 @@ pub use load::*;
 pub use maintenance::*;
 pub use member::*;
 pub use offsets::*;
-pub use problem::{InvalidField, OutOfRange, PROBLEM_JSON, Problem};
+pub use problem::{InvalidField, LOAD_LIMIT, OutOfRange, PROBLEM_JSON, Problem};
 pub use streams::{StreamsView, SubtopologyView};
 pub use tickets::*;
 pub use upcoming::*;

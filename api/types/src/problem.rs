@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 /// The content type of a problem.
 pub const PROBLEM_JSON: &str = "application/problem+json";
 
+/// The `limit` of an UNAVAILABLE problem with which an overloaded node refuses a request.
+pub const LOAD_LIMIT: &str = "load";
+
 /// The body of every error response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -28,7 +31,8 @@ pub struct Problem {
     /// Minimum time before a retry. The `Retry-After` header gives the same delay in seconds.
     #[serde(default)]
     pub retry_after_ms: Option<u64>,
-    /// The limit that was reached.
+    /// The limit that was reached. `load` with UNAVAILABLE: the node is overloaded, so keep the
+    /// connection and back off.
     #[serde(default)]
     pub limit: Option<String>,
     /// The parts of `detail`, if the code is INVALID_FIELD and the node can identify the field.
@@ -91,6 +95,10 @@ impl Problem {
     pub fn after(mut self, ms: u64) -> Problem {
         self.retry_after_ms = Some(ms);
         self
+    }
+    /// Whether the node is shedding load. The client should keep its connection, and back off.
+    pub fn is_overload(&self) -> bool {
+        self.limit.as_deref() == Some(LOAD_LIMIT)
     }
     /// Sets the name of the limit that was reached.
     pub fn at_limit(mut self, limit: impl Into<String>) -> Problem {

@@ -90,6 +90,12 @@ impl Command {
         matches!(self.class(), Class::Store { restores: true, .. } | Class::Change)
     }
 
+    /// Whether it only reads. A ticket is part of the change that follows it.
+    pub fn is_read(&self) -> bool {
+        matches!(self.class(), Class::Lookup | Class::Query)
+            && !matches!(self, Command::IssueTicket(_))
+    }
+
     /// Whether a quarantined group accepts it.
     pub fn works_in_quarantine(&self) -> bool {
         matches!(self.class(), Class::Lookup) || matches!(self, Command::Repair)

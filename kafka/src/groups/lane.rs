@@ -69,6 +69,8 @@ pub enum LaneError {
     Refused(i16),
     #[error("the upstream cannot be used at the moment: {0}")]
     Unavailable(String),
+    #[error("the node is shedding load")]
+    Overloaded,
     #[error("{message}")]
     Rejected { code: i16, message: String },
 }
@@ -77,7 +79,9 @@ impl LaneError {
     pub fn code(&self) -> i16 {
         match self {
             Self::NotLeader => NOT_COORDINATOR,
-            Self::Refused(_) | Self::Unavailable(_) => COORDINATOR_LOAD_IN_PROGRESS,
+            Self::Refused(_) | Self::Unavailable(_) | Self::Overloaded => {
+                COORDINATOR_LOAD_IN_PROGRESS
+            }
             Self::Rejected { code, .. } => *code,
         }
     }
@@ -94,6 +98,7 @@ impl From<RequestError> for LaneError {
     fn from(e: RequestError) -> Self {
         match e {
             RequestError::Unavailable { .. } => Self::NotLeader,
+            RequestError::Overloaded { .. } => Self::Overloaded,
             e => Self::Rejected { code: error_code(&e), message: e.to_string() },
         }
     }

@@ -96,6 +96,8 @@ pub struct Heartbeats {
     /// The connection commits in transactions. franz-go then sends a heartbeat before it ends each
     /// transaction, and waits for the response.
     has_transactions: AtomicBool,
+    /// Other requests wait behind the current one.
+    has_backlog: AtomicBool,
     pipelining: Mutex<Pipelining>,
     last: Mutex<Option<Last>>,
     commits: Mutex<Commits>,
@@ -141,6 +143,12 @@ impl Heartbeats {
         // a client must count the same.
         self.has_name.store(!matches!(name, "" | "sarama"), Relaxed);
         self.is_sarama.fetch_or(name == "sarama", Relaxed);
+    }
+    pub fn note_backlog(&self, has_backlog: bool) {
+        self.has_backlog.store(has_backlog, Relaxed);
+    }
+    pub fn has_backlog(&self) -> bool {
+        self.has_backlog.load(Relaxed)
     }
     /// Whether nothing tells which client this is. Its heartbeats are never long polls.
     pub fn is_anonymous(&self) -> bool {

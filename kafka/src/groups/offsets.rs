@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{codec::messages::*, error_codes::*};
 use baton_coordinator::{command::Command, types::ids::Partition};
+use baton_node::Deferrable;
 pub use completed::Completed;
 use failed_reads::{failed_topics, mark_unstable};
 use futures_util::StreamExt;
@@ -72,6 +73,8 @@ impl NodeGroups {
         commit.request.topics.retain(|t| caller.topic_error(t.topic_id, &t.name).is_none());
         let result = async {
             caller.check(&request.group_id)?;
+            let offsets = request.topics.iter().map(|t| t.partitions.len()).sum();
+            self.admit(caller, &request.group_id, Deferrable::Commit { offsets }).await?;
             self.lanes.of(&request.group_id).commit(commit).await
         };
         let results = match result.await {
@@ -122,6 +125,8 @@ impl NodeGroups {
         let result = async {
             caller.check(&request.transactional_id)?;
             caller.check(&request.group_id)?;
+            let offsets = request.topics.iter().map(|t| t.partitions.len()).sum();
+            self.admit(caller, &request.group_id, Deferrable::Commit { offsets }).await?;
             self.lanes.of(&request.group_id).commit_in_transaction(&commit).await
         };
         let results = match result.await {
@@ -233,6 +238,7 @@ impl NodeGroups {
         let (is_member, request) = (fetch.member.is_some(), fetch.request.clone());
         let result = async {
             caller.check(&group)?;
+            self.admit(caller, &group, Deferrable::Read).await?;
             match self.lanes.read(&group, fetch).await {
                 // Only the upstream has the group, if anyone has. There is no member to check.
                 Err(e) if e.code() == GROUP_ID_NOT_FOUND => {

@@ -14,14 +14,14 @@ use super::{
 };
 use crate::{
     codec::{DecodeError, Message, api, encode, messages::*},
-    error_codes::{INVALID_REQUEST, NOT_COORDINATOR},
+    error_codes::{COORDINATOR_LOAD_IN_PROGRESS, INVALID_REQUEST, NOT_COORDINATOR},
     upstream::{Connections, UpstreamConfig},
 };
 use baton_coordinator::{
     command::{Command, GroupError, Request, Response},
     types::{ids::GroupId, names::NAME_MAX},
 };
-use baton_node::{Node, ReadBudget, RequestError};
+use baton_node::{Deferrable, Node, ReadBudget, RequestError, TURN_WAIT};
 use std::{
     ops::RangeInclusive,
     sync::Arc,
@@ -104,6 +104,23 @@ impl NodeGroups {
     /// The names of all topics by id.
     pub(super) fn topic_names(&self) -> Arc<TopicNames> {
         self.names.get(&self.node.metadata())
+    }
+
+    /// Waits until the node has CPU time for a commit or a read.
+    ///
+    /// A heartbeat waits behind the earlier requests of its connection, and a client that commits
+    /// asynchronously can send thousands. So on a strained node, only the last of them waits.
+    pub(super) async fn admit(
+        &self,
+        caller: &Caller,
+        group: &str,
+        work: Deferrable,
+    ) -> Result<(), LaneError> {
+        let pacer = self.node.pacer();
+        let is_hurried = caller.heartbeats.has_backlog() && pacer.is_strained();
+        let patience = if is_hurried { Duration::ZERO } else { TURN_WAIT };
+        let turn = pacer.admit(work, &group.into(), patience).await;
+        turn.map_err(|_| LaneError::Overloaded)
     }
 
     /// Sends a command to the leader of the group.
@@ -281,6 +298,7 @@ pub(super) fn error_code(error: &RequestError) -> i16 {
     match error {
         RequestError::Group(e) => e.to_kafka_code().code,
         RequestError::Unavailable { .. } => NOT_COORDINATOR,
+        RequestError::Overloaded { .. } => COORDINATOR_LOAD_IN_PROGRESS,
     }
 }
 

@@ -59,6 +59,7 @@ impl Inner {
             version: details.version.clone(),
             stall: facts.current().and_then(|status| status.details.stall.clone()),
             sickness: view.sickness(id),
+            is_shedding: view.vitals(id).is_some_and(|vitals| vitals.is_shedding),
             lacks_upstream: view.lacks_upstream(id),
             divergence: (!diverged.is_empty()).then(|| diverged.join(", ")),
             clock_offset_ms: self.clock_offset_ms(id),

@@ -90,6 +90,10 @@ pub enum PeerResponse {
     /// The caller has asked for routes only if they are small.
     TooLarge,
     Ticket(ChangeTicket),
+    /// A client's request got no turn at the leader. From feature level 10 on.
+    Overloaded {
+        retry_after_ms: u64,
+    },
 }
 
 /// Encodes a message. At feature level 1, no level precedes it.

@@ -144,6 +144,12 @@ pub struct Vitals {
     /// The node has just started for the first time, so it cannot have been steady for long.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
+    /// The node has refused work lately, because it was overloaded.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_shedding: bool,
+    /// Its timers have repeatedly fired late. That shows an overload before anything is refused.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_starved: bool,
     /// None unless the node serves Kafka clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upstream_link: Option<UpstreamLink>,
@@ -310,6 +316,8 @@ pub struct ClusterNode {
     /// Why the node makes no progress.
     pub stall: Option<String>,
     pub sickness: Option<Sickness>,
+    /// See [`Vitals::is_shedding`].
+    pub is_shedding: bool,
     /// It reaches no broker of the upstream, although other nodes do.
     pub lacks_upstream: bool,
     /// Which of its data differs from that of other nodes.

@@ -8,9 +8,12 @@ mod callers;
 mod decided;
 mod leadership;
 mod lease_check;
+mod reconnection;
 
 use crate::{
     clock::Clock,
+    config::NodeConfig,
+    pacer::Pacer,
     replica::{
         budget::NodeBudget,
         queue::{Outcome, ShardMessage, ShardRequest},
@@ -31,6 +34,7 @@ use baton_raft::{
 };
 use callers::Caller;
 use decided::Decided;
+use reconnection::Reconnection;
 use std::{
     collections::BTreeMap,
     future::Future,
@@ -97,6 +101,7 @@ pub struct ShardDriver {
     cluster_exists: bool,
     group: GroupHandle,
     clock: Clock,
+    pacer: Pacer,
 
     requests: mpsc::Receiver<ShardMessage>,
     /// Requests that arrived while this node prepares to serve a new term.
@@ -123,6 +128,7 @@ pub struct ShardDriver {
     check_succeeded: Millis,
     /// When the lease lapsed in this term. No request is served until the timers have been moved.
     lapsed_at: Option<Millis>,
+    reconnection: Reconnection,
 
     /// The wait until everything of a new term is applied.
     catch_up: Pending<Result<(), String>>,
@@ -140,25 +146,26 @@ pub struct ShardDriver {
 
 impl ShardDriver {
     pub fn new(
-        node: u64,
+        config: &NodeConfig,
         shared: Arc<SharedShard>,
         meta: Arc<SharedMetadata>,
         budget: Arc<NodeBudget>,
         group: GroupHandle,
-        clock: Clock,
+        pacer: Pacer,
         requests: mpsc::Receiver<ShardMessage>,
     ) -> ShardDriver {
-        let now = clock.now().mono_ms;
+        let now = config.clock.now().mono_ms;
         let batch = shared.shard().limits().step_responses;
         ShardDriver {
-            node,
+            node: config.node,
             shared,
             meta,
             budget,
             metadata_revision: 0,
             cluster_exists: false,
             group,
-            clock,
+            clock: config.clock.clone(),
+            pacer,
             requests,
             early_requests: Vec::new(),
             callers: BTreeMap::new(),
@@ -174,6 +181,7 @@ impl ShardDriver {
             check_began: now,
             check_succeeded: now,
             lapsed_at: None,
+            reconnection: Reconnection::default(),
             catch_up: None,
             catch_up_term: 0,
             catch_up_began: 0,

@@ -6,6 +6,7 @@ use crate::{
     client_socket::{DISCONNECTED, has_disconnected},
     errors::{MetaRequestError, RequestError},
     messages::peer::{PeerRequest, PeerResponse},
+    pacer::Overloaded,
     raft_group::{META, RaftGroup},
     replica::{
         client_load::{self, meta_retry_after_ms},
@@ -45,15 +46,7 @@ impl Inner {
     ) -> Result<Response, RequestError> {
         let load = self.client_load(shard);
         let (raft_group, start) = (RaftGroup::of(shard), self.now());
-        let Some(_waiting) = load.admit(&request.command, long_poll.is_some()).await else {
-            return Err(RequestError::Unavailable {
-                reason: format!(
-                    "too many clients are waiting for shard {shard}: nothing was changed"
-                ),
-                leader_http: None,
-                retry_after_ms: load.ask_to_return(&request.command),
-            });
-        };
+        let _waiting = self.admit(shard, &request, long_poll.is_some()).await?;
         let end = start + deadline.as_millis() as Millis;
         let budget_end = request.budget_ms.map_or(end, |ms| end.min(start.saturating_add(ms)));
         let mut retry_until = end.min(start + RETRY_MS);
@@ -73,12 +66,18 @@ impl Inner {
                     (Outcome::unknown(DISCONNECTED), true)
                 }
                 Some(n) => {
-                    self.ask_leader(n, shard, request.clone(), wait, long_poll.clone()).await
+                    let asked = self.ask_leader(n, shard, request.clone(), wait, long_poll.clone());
+                    asked.await.map_err(|refusal| self.overloaded(shard, refusal))?
                 }
                 None => (Outcome::NotExecuted(format!("shard {shard} has no known leader")), true),
             };
             let reason = match outcome {
                 Outcome::Done(Ok(response)) => return Ok(response),
+                Outcome::Done(Err(GroupError::Unavailable { reason }))
+                    if answered && self.is_caused_by_load(&request.command) =>
+                {
+                    return Err(self.blame_load(shard, &request.command, reason));
+                }
                 Outcome::Done(Err(GroupError::Unavailable { reason })) => reason,
                 Outcome::Done(Err(loading @ GroupError::Loading { have, .. }))
                     if have < request.min_meta_revision =>
@@ -142,18 +141,21 @@ impl Inner {
         request: Box<Request>,
         wait: Duration,
         long_poll: Option<LongPoll>,
-    ) -> (Outcome, bool) {
+    ) -> Result<(Outcome, bool), Overloaded> {
         if leader == self.config.node {
-            return (self.submit(shard, request, wait, long_poll).await, true);
+            return Ok((self.submit(shard, request, wait, long_poll).await, true));
         }
         let request = PeerRequest::Request(request);
-        match forward::exchange(self, leader, &request, wait).await {
+        Ok(match forward::exchange(self, leader, &request, wait).await {
             Ok(PeerResponse::Done(result)) => (Outcome::Done(result), true),
             Ok(PeerResponse::NotExecuted(reason)) => (Outcome::NotExecuted(reason), true),
+            Ok(PeerResponse::Overloaded { retry_after_ms }) => {
+                return Err(Overloaded { retry_after_ms });
+            }
             Ok(_) => (Outcome::unknown(forward::unexpected_response(leader)), true),
             Err(PeerCallError::OutcomeUnknown(reason)) => (Outcome::unknown(reason), false),
             Err(PeerCallError::NotExecuted(reason)) => (Outcome::NotExecuted(reason), false),
-        }
+        })
     }
 
     /// Sends `call` to the leader of the meta group, and returns a revision of the metadata.

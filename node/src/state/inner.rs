@@ -4,6 +4,7 @@ use crate::{
     config::NodeConfig,
     locks::lock,
     messages::status::{ClusterProblem, NodeProfile},
+    pacer::Pacer,
     raft_group::{META, RaftGroup},
     read_budget::ReadBudget,
     replica::{
@@ -107,6 +108,7 @@ pub struct Inner {
     /// See [`Node::set_problems`](crate::Node::set_problems).
     pub problems: Mutex<Vec<ClusterProblem>>,
     pub profile: Mutex<NodeProfile>,
+    pub pacer: Pacer,
     pub lag: LagCache,
     pub served_routes: ServedRoutes,
     /// The number of long polls that were given an id.
@@ -150,6 +152,7 @@ impl Inner {
             gateway: OnceLock::new(),
             problems: Mutex::default(),
             profile: Mutex::default(),
+            pacer: Pacer::default(),
             lag: LagCache::default(),
             served_routes: ServedRoutes::default(),
             watched_polls: AtomicU64::new(0),
@@ -286,12 +289,12 @@ impl Inner {
         let Some(group) = self.group(RaftGroup::of(shard.id)) else { return };
         let (sender, requests) = mpsc::channel(QUEUE_CAPACITY);
         let driver = ShardDriver::new(
-            self.config.node,
+            &self.config,
             shard.clone(),
             self.meta.clone(),
             self.budget.clone(),
             group,
-            self.config.clock.clone(),
+            self.pacer.clone(),
             requests,
         );
         *lock(&shard.requests) = Some(sender);

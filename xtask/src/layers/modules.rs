@@ -49,7 +49,11 @@ pub const MODULES: &[(&str, &[&str], Layers)] = &[
     (
         "node",
         &["requests"],
-        &[&["forward", "meta_leader"], &["leader"], &["aborted_polls", "gateway_calls", "routing"]],
+        &[
+            &["admission", "forward", "meta_leader"],
+            &["leader"],
+            &["aborted_polls", "gateway_calls", "routing"],
+        ],
     ),
     (
         "node",
@@ -177,7 +181,7 @@ const RAFT_LAYERS: Layers = &[
 
 const NODE_LAYERS: Layers = &[
     &["client_socket", "errors", "locks", "panics", "pool", "raft_group", "random", "voters"],
-    &["read_budget", "wall_clock"],
+    &["pacer", "read_budget", "wall_clock"],
     &["clock"],
     &["config"],
     &["replica"],

@@ -26,6 +26,7 @@ const LABELS: &[(&str, &str)] = &[
     ("commit", "The commit that the server was built from; empty if unknown"),
     ("file", "The file's path"),
     ("group", "The group id"),
+    ("kind", "What was refused: `connection`, `join`, `commit` or `read`"),
     ("method", "The HTTP method in lower case, or `other` for a request that is not in the API"),
     ("node_id", "The node that the sample is about"),
     ("protocol", "`consumer` or `classic`"),

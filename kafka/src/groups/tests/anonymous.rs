@@ -37,6 +37,7 @@ impl Setup {
         let config = GatewayConfig {
             connections_max: crate::CONNECTIONS_MAX,
             budget: Default::default(),
+            pacer: Default::default(),
             node: 1,
             listen: "127.0.0.1:0".parse().expect("an address"),
             nodes: [(1, address(9000)), (2, address(9200))].into(),

@@ -64,6 +64,12 @@ impl View {
     /// Whether a leader should give way for this reason, if another voter is fitter.
     pub(super) fn unseats(&self, reason: &Reason, leader: NodeId, group: RaftGroup) -> bool {
         match reason {
+            // The load would follow the leadership, and all members would have to reconnect.
+            Reason::SlowToQuorum | Reason::OverdueWrite(_) | Reason::NoMetaLeader { .. }
+                if self.shares_overload(leader, group) =>
+            {
+                false
+            }
             Reason::OverdueWrite(_) | Reason::FailedWrite => {
                 self.can_others_commit(leader, group) && !self.is_sending_a_retry(leader, group)
             }
@@ -73,6 +79,14 @@ impl View {
             // for as long as it does its work, because a transfer restarts every session.
             reason => reason.fitness() <= Fitness::Leaving,
         }
+    }
+
+    /// Whether a leader lacks CPU time, and so does another voter.
+    fn shares_overload(&self, leader: NodeId, group: RaftGroup) -> bool {
+        let is_overloaded =
+            |node| self.vitals(node).is_some_and(|vitals| vitals.is_shedding || vitals.is_starved);
+        is_overloaded(leader)
+            && self.voters(group).any(|node| node != leader && is_overloaded(node))
     }
 
     /// Whether the other voters are healthy enough to elect one of them and commit without `leader`.

@@ -102,6 +102,8 @@ impl Cluster {
             stopped: all_if(fault == Fault::Stopped),
             failed_write: self.failed_writes.get(&node).copied(),
             is_new: false,
+            is_shedding: false,
+            is_starved: false,
             upstream_link: Some(if fault == Fault::NoUpstream { NO_KAFKA } else { KAFKA }),
         }
     }
@@ -262,6 +264,20 @@ fn slow_links_depose_a_leader_but_just_repaired_ones_do_not() {
         [([SLOW, SLOW, GOOD], 1), ([SLOW, GOOD, GOOD], 0), ([BROKEN, BROKEN, GOOD], 0)]
     {
         assert_eq!(Cluster::new([Fault::None; 3], links, &[1]).settle(), moves, "{links:?}");
+    }
+}
+
+#[test]
+fn a_leader_gives_way_to_load_only_if_no_other_voter_shares_it() {
+    for (fault, links) in [(Fault::None, [SLOW, SLOW, GOOD]), (Fault::Stuck, [GOOD; 3])] {
+        for (overloaded, gives_way) in [(&[1][..], true), (&[2, 3], true), (&[1, 2], false)] {
+            let mut view = Cluster::new([fault, Fault::None, Fault::None], links, &[1]).view();
+            for &node in overloaded {
+                let vitals = view.status_mut(node).vitals_mut();
+                (vitals.is_shedding, vitals.is_starved) = (node == 1, node != 1);
+            }
+            assert_eq!(!view.handovers(1).is_empty(), gives_way, "{fault:?}, {overloaded:?}");
+        }
     }
 }
 

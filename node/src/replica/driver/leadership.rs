@@ -87,6 +87,7 @@ impl ShardDriver {
             self.shared.latency.takeover.record(between(self.catch_up_began, now.mono_ms));
         }
         self.last_led = term;
+        self.reconnection.begin();
         self.transfers_before = self.group.transfer_count();
         (self.lapsed_at, self.check_succeeded, self.check_began) = (None, now.mono_ms, now.mono_ms);
         self.update_metadata(self.meta.image(), now);

@@ -4,7 +4,7 @@ use super::{RETRY_MS, ShardDriver, lease_lost};
 use crate::{locks::lock, replica::state_machine::LeaseCheck};
 use baton_coordinator::{
     shard::{Now, SHORT_LAPSE_MS},
-    types::ids::Term,
+    types::ids::{Millis, Term},
 };
 use baton_raft::tick::TICK_MS;
 use std::time::Duration;
@@ -74,12 +74,21 @@ impl ShardDriver {
             let ms = now.mono_ms.saturating_sub(lapsed_at);
             if ms > SHORT_LAPSE_MS {
                 tracing::info!(shard = shard.id(), term, "lease expired, restarting all timers");
+                self.reconnection.begin();
             } else {
                 tracing::debug!(shard = shard.id(), term, ms, "lease expired, postponing timers");
             }
             shard.resume(ms, now);
         } else if self.check_timers {
             shard.handle_timeout(now);
+        }
+        let served_ms = shard.served_ms(now).unwrap_or(0);
+        if self.reconnection.needs_restart(served_ms, || self.pacer.turns_members_away()) {
+            tracing::info!(
+                shard = shard.id(),
+                "members are still reconnecting, restarting all timers"
+            );
+            shard.resume(Millis::MAX, now);
         }
     }
 }

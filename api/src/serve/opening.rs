@@ -1,0 +1,45 @@
+//! Opens a client's connection. That costs as much as several requests, so it waits for its turn.
+
+use baton_node::Pacer;
+use baton_security::{NodeTls, Stream};
+use std::sync::Arc;
+use tokio::net::TcpStream;
+
+#[derive(Clone, Default)]
+pub struct Opener {
+    pub tls: Option<Arc<NodeTls>>,
+    pub pacer: Pacer,
+}
+
+/// Starts TLS. Also returns the DNS names in the client's certificate.
+pub async fn accept_tls(
+    tls: &NodeTls,
+    pacer: &Pacer,
+    stream: TcpStream,
+) -> Option<(Box<impl Stream + use<>>, Vec<String>)> {
+    let client = stream.peer_addr().ok();
+    #[cfg(not(madsim))]
+    let stream = await_hello(stream).await?;
+    if !pacer.admit_connection(&stream, true).await {
+        return None;
+    }
+    let accepted = tls.accept(stream).await.map(|(stream, names)| (Box::new(stream), names));
+    accepted.inspect_err(|error| tracing::debug!(?client, %error, "TLS handshake failed")).ok()
+}
+
+/// Waits for the client's first byte, so that a silent client takes no turn. A client without TLS
+/// is told what is wrong.
+#[cfg(not(madsim))]
+async fn await_hello(stream: TcpStream) -> Option<TcpStream> {
+    use baton_api_types::{Problem, code};
+    const FIRST_BYTE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+    // TLS starts with a record of type 22, HTTP with a letter.
+    let mut first = [22];
+    tokio::time::timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first)).await.ok()?.ok()?;
+    if first[0].is_ascii_alphabetic() {
+        let why = "this address accepts only TLS: use https://";
+        super::send_problem(stream, &Problem::new(code::INVALID_REQUEST, why)).await;
+        return None;
+    }
+    Some(stream)
+}

@@ -1,0 +1,138 @@
+//! How much work a round admits. Like TCP's congestion window, the amount doubles until a round
+//! ends late, is then cut, and grows slowly for a while.
+
+use std::time::Duration;
+use tokio::time::Instant;
+
+const ROUND: Duration = Duration::from_millis(10);
+/// While the node is strained, longer rounds let more joins and commits share a log entry.
+const STRAINED_ROUND: Duration = Duration::from_millis(100);
+/// A round that ends later than this is late. A leader's lease needs round trips of at most 240 ms,
+/// and each of them waits for CPU time several times.
+const DELAY_MAX: Duration = Duration::from_millis(50);
+/// The allowance of an idle node, and about what one core does in a round.
+const INITIAL: usize = 64;
+/// Work continues even if every round is late: at least this much after the longest rest.
+const MIN: usize = 12;
+const REST_MAX: Duration = Duration::from_millis(200);
+/// How long a node is strained after a late round.
+const STRAINED_FOR: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub struct Allowance {
+    limit: usize,
+    /// The last work of a round can exceed the limit. The next round pays for that.
+    spent: usize,
+    round: Duration,
+    late_at: Option<Instant>,
+    /// After a delay, nothing is admitted for as long again. Raft catches up in that time.
+    rest: Option<Rest>,
+    pace: Pace,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Rest {
+    since: Instant,
+    until: Instant,
+}
+
+/// What the rounds of about the last second have admitted, and how long they took.
+#[derive(Debug, Default)]
+struct Pace {
+    cost: f64,
+    seconds: f64,
+}
+
+impl Pace {
+    fn record(&mut self, cost: usize, took: Duration) {
+        let kept = (1.0 - took.as_secs_f64()).max(0.0);
+        self.cost = self.cost * kept + cost as f64;
+        self.seconds = self.seconds * kept + took.as_secs_f64();
+    }
+
+    fn cost_in(&self, time: Duration) -> f64 {
+        self.cost / self.seconds * time.as_secs_f64()
+    }
+}
+
+impl Default for Allowance {
+    fn default() -> Allowance {
+        let pace = Pace::default();
+        Allowance { limit: INITIAL, spent: 0, round: ROUND, late_at: None, rest: None, pace }
+    }
+}
+
+impl Allowance {
+    /// The planned length of the current round.
+    pub fn round(&self) -> Duration {
+        self.round
+    }
+
+    pub fn has_room(&self) -> bool {
+        self.rest.is_none() && self.spent < self.limit
+    }
+
+    /// Whether work may soon have to wait for the next round.
+    pub fn is_scarce(&self) -> bool {
+        self.rest.is_some() || 2 * self.spent >= self.limit
+    }
+
+    pub fn spend(&mut self, cost: usize) {
+        self.spent += cost;
+    }
+
+    pub fn is_strained(&self, now: Instant) -> bool {
+        self.late_at.is_some_and(|at| now < at + STRAINED_FOR)
+    }
+
+    /// How long work of this cost takes at the current pace.
+    pub fn time_for(&self, cost: usize) -> Duration {
+        Duration::from_secs_f64(cost as f64 * self.pace.seconds / self.pace.cost.max(1.0))
+    }
+
+    /// Starts the next round. Returns false if the rounds can pause until the allowance is scarce.
+    pub fn end_round(&mut self, took: Duration, now: Instant) -> bool {
+        let (spent, was_scarce) = (self.spent, self.is_scarce());
+        let paid = if self.rest.is_some() { 0 } else { spent.min(self.limit) };
+        self.spent -= paid;
+        self.pace.record(paid, took);
+        let delay = took.saturating_sub(self.round);
+        if delay > DELAY_MAX {
+            self.cut(delay, now);
+        } else if self.rest.is_none() {
+            self.grow(spent, now);
+        }
+        self.rest = self.rest.filter(|rest| now < rest.until);
+        let is_needed = was_scarce || self.limit > INITIAL || self.is_strained(now);
+        if !is_needed {
+            self.pace = Pace::default();
+        }
+        is_needed
+    }
+
+    fn cut(&mut self, delay: Duration, now: Instant) {
+        let before = match self.round {
+            ROUND => self.pace.cost_in(STRAINED_ROUND),
+            _ => self.limit as f64,
+        };
+        let share = DELAY_MAX.div_duration_f64(delay).min(0.75);
+        self.limit = MIN.max((before * share) as usize);
+        self.round = STRAINED_ROUND;
+        self.late_at = Some(now);
+        let since = self.rest.map_or(now, |rest| rest.since);
+        self.rest = Some(Rest { since, until: (now + delay).min(since + REST_MAX) });
+    }
+
+    fn grow(&mut self, spent: usize, now: Instant) {
+        let is_strained = self.is_strained(now);
+        let step = if is_strained { 1 + self.limit / 16 } else { self.limit };
+        // An unused allowance decays, or a sudden flood would be admitted all at once.
+        let wanted = INITIAL.max(2 * spent).max(self.limit / 8 * 7);
+        self.limit = wanted.min(self.limit + step);
+        if !is_strained && self.round == STRAINED_ROUND {
+            let shorter = ROUND.div_duration_f64(STRAINED_ROUND);
+            self.limit = MIN.max((self.limit as f64 * shorter) as usize);
+            self.round = ROUND;
+        }
+    }
+}

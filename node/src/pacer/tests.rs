@@ -1,0 +1,160 @@
+use super::*;
+use baton_testkit::PATIENCE;
+use tokio::{io::AsyncWriteExt, net::TcpListener};
+
+const COMMIT: Deferrable = Deferrable::Commit { offsets: 1 };
+const CONNECTION: Deferrable = Deferrable::Connection { has_tls: true };
+const MOMENT: Duration = Duration::from_millis(10);
+
+/// Ends a round `delay_ms` after its planned time. Returns what the next one admits.
+fn next_round(allowance: &mut Allowance, delay_ms: u64, now: &mut Instant) -> usize {
+    let took = allowance.round() + Duration::from_millis(delay_ms);
+    *now += took;
+    allowance.end_round(took, *now);
+    let mut admitted = 0;
+    while allowance.has_room() {
+        allowance.spend(1);
+        admitted += 1;
+    }
+    admitted
+}
+
+#[test]
+fn the_allowance_doubles_until_a_round_is_late_then_rests_and_grows_slowly() {
+    let (mut allowance, mut now) = (Allowance::default(), Instant::now());
+    let mut admitted = |delays_ms: &[u64]| -> Vec<_> {
+        delays_ms.iter().map(|ms| next_round(&mut allowance, *ms, &mut now)).collect()
+    };
+    assert_eq!(admitted(&[0, 0, 50, 0]), [64, 128, 256, 512]);
+    let [rests, first, second] = admitted(&[100, 0, 0])[..] else { unreachable!() };
+    // About 1,000 were admitted in 200 ms, and a delay of twice the limit halves that pace.
+    assert!(rests == 0 && (200..300).contains(&first), "{first}");
+    assert_eq!(second, first + 1 + first / 16);
+    let recovered = admitted(&[0; 22]);
+    assert_eq!(recovered[21], 2 * recovered[20], "{recovered:?}");
+    assert_eq!(allowance.round(), MOMENT);
+}
+
+#[test]
+fn work_continues_although_every_round_is_late() {
+    let (mut allowance, mut now) = (Allowance::default(), Instant::now());
+    let admitted = [400; 6].map(|ms| next_round(&mut allowance, ms, &mut now));
+    assert_eq!(admitted, [0, 12, 0, 12, 0, 12]);
+}
+
+#[test]
+fn an_unused_allowance_decays_until_the_rounds_can_pause() {
+    let (mut allowance, mut now) = (Allowance::default(), Instant::now());
+    for _ in 0..8 {
+        next_round(&mut allowance, 0, &mut now);
+    }
+    assert!((0..100).any(|_| !allowance.end_round(allowance.round(), now)));
+    assert_eq!(next_round(&mut allowance, 0, &mut now), 64);
+}
+
+#[test]
+fn refused_clients_return_the_later_the_more_of_them_there_are() {
+    let mut state = State::default();
+    state.allowance.spend(64);
+    state.allowance.end_round(4 * MOMENT, Instant::now());
+    let pauses: Vec<_> = (0..10_000).map(|_| state.book_retry(COMMIT)).collect();
+    assert!(pauses[0] < 400, "{}", pauses[0]);
+    assert!((1_000..=4_500).contains(&pauses[9_999]), "{}", pauses[9_999]);
+}
+
+/// The labels of the waiting work, in the order in which it is admitted.
+fn order_of(waiting: &[(Deferrable, &str, &'static str)]) -> Vec<&'static str> {
+    let mut queues = Queues::default();
+    let push = |&(work, group, label): &(_, &str, _)| (label, queues.push(work, &group.into()));
+    let mut turns: Vec<_> = waiting.iter().map(push).collect();
+    turns.retain(|(label, _)| *label != "gone");
+    let mut order = Vec::new();
+    while queues.admit_next().is_some() {
+        let admitted = turns.extract_if(.., |(_, turn)| turn.try_recv().is_ok());
+        order.extend(admitted.map(|(label, _)| label));
+    }
+    assert_eq!(queues.kept(), 0);
+    order
+}
+
+#[test]
+fn groups_take_turns_and_a_client_that_has_gone_takes_none() {
+    let flood = [(COMMIT, "a", "a1"), (COMMIT, "a", "a2"), (COMMIT, "a", "a3")];
+    let quiet = [(COMMIT, "b", "gone"), (COMMIT, "b", "b1")];
+    assert_eq!(order_of(&[&flood[..], &quiet].concat()), ["a1", "b1", "a2", "a3"]);
+}
+
+#[test]
+fn kinds_take_turns_and_the_newest_connection_goes_first() {
+    let waiting = [
+        (CONNECTION, "", "old"),
+        (CONNECTION, "", "new"),
+        (COMMIT, "a", "first"),
+        (COMMIT, "a", "second"),
+        (Deferrable::Join, "a", "join"),
+        (Deferrable::Read, "a", "read"),
+    ];
+    assert_eq!(order_of(&waiting), ["join", "first", "read", "new", "second", "old"]);
+}
+
+#[test]
+fn connections_that_never_get_a_turn_do_not_pile_up() {
+    let mut queues = Queues::default();
+    for _ in 0..1_000 {
+        drop(queues.push(CONNECTION, &"".into()));
+    }
+    assert_eq!(queues.kept(), 1);
+}
+
+/// A pacer whose current round is used up and never ends.
+fn exhausted() -> Pacer {
+    let pacer = Pacer::default();
+    let mut state = lock(&pacer.0);
+    state.has_rounds = true;
+    state.allowance.spend(1_000);
+    drop(state);
+    pacer
+}
+
+#[tokio::test]
+async fn a_burst_is_admitted_in_rounds_that_end_with_it() {
+    let (pacer, mut commits) = (Pacer::default(), tokio::task::JoinSet::new());
+    for _ in 0..500 {
+        let pacer = pacer.clone();
+        commits.spawn(async move { pacer.admit(COMMIT, &"g".into(), PATIENCE).await });
+    }
+    assert!(commits.join_all().await.iter().all(Result::is_ok));
+    assert!(!pacer.is_shedding());
+    let began = Instant::now();
+    while lock(&pacer.0).has_rounds {
+        assert!(began.elapsed() < PATIENCE, "an idle node keeps running rounds");
+        tokio::time::sleep(MOMENT).await;
+    }
+}
+
+#[tokio::test]
+async fn work_without_a_turn_is_refused_and_counted() {
+    let pacer = exhausted();
+    let refusal = pacer.admit(COMMIT, &"g".into(), MOMENT).await.unwrap_err();
+    assert!((100..400).contains(&refusal.retry_after_ms));
+    assert!(pacer.is_shedding());
+    let shed: Vec<_> = pacer.shed().collect();
+    assert_eq!(shed, [("connection", 0), ("join", 0), ("commit", 1), ("read", 0)]);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_connection_stops_waiting_only_when_its_client_has_gone() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    client.write_all(b"hello").await.unwrap();
+    let (stream, _) = listener.accept().await.unwrap();
+    stream.readable().await.unwrap();
+    assert!(Pacer::default().admit_connection(&stream, true).await);
+    let pacer = exhausted();
+    let mut turn = std::pin::pin!(pacer.admit_connection(&stream, true));
+    assert!(tokio::time::timeout(MOMENT, &mut turn).await.is_err(), "unread data is not the end");
+    drop(client);
+    tokio::time::timeout(PATIENCE, crate::client_socket::closed(&stream)).await.unwrap();
+    assert_eq!(tokio::time::timeout(Duration::ZERO, turn).await, Ok(false));
+}
