@@ -48,11 +48,12 @@ func (l *lease) send(h *machine.Heartbeat) {
 		h.Body.Stalled = entries
 	}
 	request := transport.Request{
-		Method:  http.MethodPost,
-		Path:    l.memberPath() + "/heartbeat",
-		Body:    h.Body,
-		Timeout: time.Duration(h.TimeoutMs+h.Body.WaitMs) * time.Millisecond,
-		Hedged:  h.Hedged,
+		Method:      http.MethodPost,
+		Path:        l.memberPath() + "/heartbeat",
+		Body:        h.Body,
+		Timeout:     time.Duration(h.TimeoutMs+h.Body.WaitMs) * time.Millisecond,
+		Hedged:      h.Hedged,
+		IsHeartbeat: true,
 	}
 	go func() {
 		var response machine.Response
@@ -83,7 +84,7 @@ func (l *lease) receive(ticket int, joins bool, r *machine.Response, f *transpor
 		// Another node may accept the token before the lease expires.
 		l.logFailure(f)
 	case f.Cause == nil:
-		outcome.Problem = &machine.Problem{Code: f.Code, Retriable: f.Retriable, RetryAfterMs: f.RetryAfterMs}
+		outcome.Problem = &machine.Problem{Code: f.Code, Retriable: f.Retriable, RetryAfterMs: f.RetryAfterMs, Limit: f.Limit}
 		fallthrough
 	default:
 		l.logFailure(f)
@@ -193,5 +194,6 @@ func (l *lease) sendLeave(ctx context.Context, revision int64) *transport.Failur
 	if l.options.InstanceID != "" {
 		path += "&static=true"
 	}
-	return l.client.Persist(ctx, transport.Request{Method: http.MethodDelete, Path: path, Timeout: transport.Attempt}, nil)
+	request := transport.Request{Method: http.MethodDelete, Path: path, Timeout: transport.Attempt, IsHeartbeat: true}
+	return l.client.Persist(ctx, request, nil)
 }

@@ -63,12 +63,13 @@ func (r *offsetReader) read(ctx context.Context, place hook.Place) (offsetEntry,
 	read := offsetRead{place, make(chan offsetEntry, 1)}
 	r.add(read)
 	defer r.remove(read)
+	var backoff transport.Backoff
 	for ctx.Err() == nil && r.ctx.Err() == nil {
 		select {
 		case entry := <-read.found:
 			return entry, nil
 		case r.turns <- struct{}{}:
-			entry, failure := r.attempt(ctx, place)
+			entry, failure := r.attempt(ctx, place, &backoff)
 			<-r.turns
 			if failure == nil || !failure.Retriable {
 				return entry, errorOf(failure)
@@ -84,7 +85,9 @@ func (r *offsetReader) read(ctx context.Context, place hook.Place) (offsetEntry,
 }
 
 // attempt reads one offset, and pauses if that has to be retried.
-func (r *offsetReader) attempt(ctx context.Context, place hook.Place) (offsetEntry, *transport.Failure) {
+func (r *offsetReader) attempt(
+	ctx context.Context, place hook.Place, backoff *transport.Backoff,
+) (offsetEntry, *transport.Failure) {
 	for r.isPaused.Load() && ctx.Err() == nil {
 		time.Sleep(backlogPoll)
 	}
@@ -98,7 +101,7 @@ func (r *offsetReader) attempt(ctx context.Context, place hook.Place) (offsetEnt
 	}
 	if failure != nil && failure.Retriable {
 		select {
-		case <-time.After(transport.RetryPause):
+		case <-time.After(backoff.Pause(failure)):
 		case <-ctx.Done():
 		}
 	}

@@ -173,6 +173,7 @@ func (b *batcher) next() []*offsetCall {
 }
 
 func (b *batcher) run() {
+	var backoff transport.Backoff
 	for batch := b.next(); batch != nil; batch = b.next() {
 		entries := make([]offsetEntry, len(batch))
 		for i, call := range batch {
@@ -184,10 +185,11 @@ func (b *batcher) run() {
 		}
 		if failure != nil && failure.Retriable {
 			b.failure.Store(failure)
-			time.Sleep(transport.RetryPause)
+			time.Sleep(backoff.Pause(failure))
 			continue
 		}
 		b.failure.Store(nil)
+		backoff = transport.Backoff{}
 		found := map[hook.Place]offsetEntry{}
 		for _, result := range results {
 			found[result.id()] = result

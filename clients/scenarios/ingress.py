@@ -23,6 +23,8 @@ class Request:
     path: str
     headers: dict[str, str]
     body: bytes
+    # The port from which the client has sent it.
+    port: int = 0
 
     def exchange(self) -> tuple[http.client.HTTPResponse, bytes]:
         node = http.client.HTTPConnection(self.node, timeout=20)
@@ -58,6 +60,7 @@ class Ingress(http.server.ThreadingHTTPServer):
         self.refuses_read = lambda _path: False
         # It can answer a request in the node's place.
         self.intercept: Callable[[Request], Answer | None] = lambda _request: None
+        self.keeps_connections = False
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
@@ -69,6 +72,8 @@ class Ingress(http.server.ThreadingHTTPServer):
 
 
 class Forward(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
     def forward(self):
         ingress = self.server
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
@@ -86,7 +91,7 @@ class Forward(http.server.BaseHTTPRequestHandler):
             ingress.heartbeats.append(json.loads(body))
         path = self.path.removeprefix(ingress.prefix)
         headers = {name: self.headers[name] for name in (CLUSTER, TICKET) if name in self.headers}
-        request = Request(ingress.node, self.command, path, headers, body)
+        request = Request(ingress.node, self.command, path, headers, body, self.client_address[1])
         if answer := ingress.intercept(request):
             self.answer(answer[0], "application/json", json.dumps(answer[1]).encode())
             return
@@ -106,7 +111,8 @@ class Forward(http.server.BaseHTTPRequestHandler):
             self.send_header(CLUSTER, cluster)
         self.send_header("content-type", kind)
         self.send_header("content-length", str(len(body)))
-        self.send_header("connection", "close")
+        if not self.server.keeps_connections:
+            self.send_header("connection", "close")
         self.end_headers()
         self.wfile.write(body)
 

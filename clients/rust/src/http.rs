@@ -60,6 +60,10 @@ impl Reply {
     pub fn is_success(&self) -> bool {
         (200..300).contains(&self.status)
     }
+    /// Whether an overloaded node has refused the request.
+    pub(crate) fn is_overload(&self) -> bool {
+        self.status == 503 && self.problem().is_overload()
+    }
     /// The problem document of an error response. An error without one comes from a proxy and
     /// counts as retriable.
     pub fn problem(&self) -> baton_api_types::Problem {
@@ -155,16 +159,16 @@ impl HttpClient {
         limit: Duration,
         kind: RequestKind,
     ) -> Result<Reply, Failure> {
-        let address = self.target();
+        let address = self.poll_target();
         let is_immediate = kind == RequestKind::Immediate;
         let mut abandoned = AbandonedRequest(is_immediate.then(|| (self, address.clone())));
         let result = self.send(&address, request, limit).await;
         abandoned.0 = None;
-        self.record_result(&address, &result);
+        self.record_poll(&address, &result);
         result
     }
     /// Sends a request to one node after another without waiting for slow ones, and returns the
-    /// first response whose status is neither 503 nor 401.
+    /// first response whose status is neither 503 nor 401, or that reports an overload.
     ///
     /// The next node gets the request after a quarter of `limit`, or immediately after an error or
     /// a 503. A leader that a response names comes first. Only for requests that may arrive more
@@ -175,7 +179,7 @@ impl HttpClient {
         limit: Duration,
     ) -> Result<Reply, Failure> {
         let end = crate::clock::now().saturating_add(limit.as_nanos() as u64);
-        let first = self.target();
+        let first = self.poll_target();
         let mut left = self.selector().in_turn();
         left.reverse();
         let (mut responses, mut tried) = (FuturesUnordered::new(), BTreeSet::new());
@@ -201,10 +205,10 @@ impl HttpClient {
                 self.selector().prefer(alive);
                 return last;
             };
-            self.record_result(&address, &result);
+            self.record_poll(&address, &result);
             match &result {
                 Ok(r) if r.status == 401 => {}
-                Ok(r) if r.status != 503 => return result,
+                Ok(r) if r.status != 503 || r.is_overload() => return result,
                 Ok(r) => {
                     next = self.selector().named_leader(&address, r);
                     alive = Some(address);

@@ -14,6 +14,7 @@ mod assignment;
 mod effect;
 mod schedule;
 mod statements;
+mod strain;
 #[cfg(test)]
 mod tests;
 mod upcoming;
@@ -29,6 +30,7 @@ use crate::{
 use baton_api_types::{HeartbeatRequest, HeartbeatResponse, Problem, code};
 use statements::Statements;
 use std::collections::{BTreeMap, VecDeque};
+use strain::Strain;
 use upcoming::Upcoming;
 
 /// Settings of a member.
@@ -72,6 +74,7 @@ pub struct HeartbeatTicket {
     wait_ms: u64,
     /// The value of `MemberStateMachine::news` that it reports.
     news: u64,
+    hedged: bool,
     /// Whether it has statements, and whether it says that the member leaves.
     states: bool,
     leaves: bool,
@@ -143,6 +146,7 @@ pub struct MemberStateMachine {
     due: Nanos,
     /// Heartbeats without success in a row.
     failures: u32,
+    strain: Strain,
     /// Score of failed long polls; see `FAILED_POLLS_MAX`.
     failed_polls: u32,
     /// Something of `news` is not confirmed to the coordinator yet.
@@ -184,6 +188,7 @@ impl MemberStateMachine {
             last_ticket: 0,
             due: 0,
             failures: 0,
+            strain: Strain::default(),
             failed_polls: 0,
             unconfirmed: false,
             news: 0,
@@ -275,6 +280,7 @@ impl MemberStateMachine {
         }
         self.in_flight = None;
         self.record_long_poll(ticket, &outcome);
+        self.record_strain(ticket, &outcome, now);
         match outcome {
             HeartbeatOutcome::NoAnswer => self.schedule_retry(now, None),
             HeartbeatOutcome::Refused(problem) => self.refused(ticket, problem, now),

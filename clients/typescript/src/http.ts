@@ -6,12 +6,14 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { describe, invalidSetting } from './errors.js';
 import { CLUSTER_HEADER, Identity } from './identity.js';
 import { Resolver } from './lookup.js';
+import { isOverload } from './strain.js';
 import { Survey, type Finding } from './survey.js';
+import { Turns } from './turns.js';
 
 const DEFAULT_PORT = 7600;
 const BODY_MAX = 64 << 20;
-/** Send a copy of an urgent request to the next server after this time. */
-const HEDGE_MS = 150;
+/** Send a copy of an urgent request to the next server after this part of its timeout. */
+const HEDGE_FRACTION = 4;
 /** How long each server has to name its cluster. */
 const SURVEY_MS = 3_000;
 /** How long a server that has failed is not followed as the leader. */
@@ -143,7 +145,7 @@ export class Client {
   readonly #avoidedUntil = new Map<number, number>();
   #ca: string | undefined;
   #token: string | undefined;
-  #turn = 0;
+  readonly #turns: Turns;
   /** All attempts of a request were rejected, and none has succeeded since. */
   #isRejected = false;
   /** Why the token file could not be read the last time. */
@@ -155,6 +157,7 @@ export class Client {
     private readonly mode = { isBackground: false },
   ) {
     this.#servers = settings.servers.map((text) => parseServer(text, settings.ca !== undefined));
+    this.#turns = new Turns(this.#servers.length);
     this.identity = new Identity(this.#servers.map(addressOf), settings.cluster);
     this.#ca = settings.ca;
     this.#token = settings.token;
@@ -189,7 +192,7 @@ export class Client {
     options: RequestOptions,
   ): Promise<Answer> {
     if (options.signal?.aborted) return noAnswer('the request was cancelled');
-    const first = this.#turn;
+    const first = this.#turns.next(path);
     const end = new AbortController();
     const abort = (): void => {
       end.abort();
@@ -208,7 +211,7 @@ export class Client {
     };
     const request = { method, path, content, headers, signal: end.signal };
     const calls = this.#servers.slice(0, options.hedged ? undefined : 1).map(async (_, i) => {
-      if (i > 0) await delay(i * HEDGE_MS, undefined, { signal: end.signal });
+      if (i > 0) await delay((i * timeout) / HEDGE_FRACTION, undefined, { signal: end.signal });
       return this.#ask((first + i) % this.#servers.length, request);
     });
     try {
@@ -217,7 +220,7 @@ export class Client {
       if (!options.signal?.aborted) {
         this.#avoid(first);
         this.#readCa();
-        if (this.#turn === first) this.#turn = (first + 1) % this.#servers.length;
+        this.#turns.noteSilence(path, first);
       }
       const reason = describe((error as AggregateError).errors[0]);
       return noAnswer(`no answer from ${this.settings.servers[first] ?? ''}: ${reason}`);
@@ -348,7 +351,8 @@ export class Client {
     );
     const status = response.statusCode ?? 0;
     const answer = interpret(request, status, text);
-    const hasFailed = status === 401 || status >= 500;
+    // An overloaded node works, and a new connection would add to its load.
+    const hasFailed = status === 401 || (status >= 500 && !isOverload(answer?.failure?.problem));
     if (!answer || hasFailed) disconnect();
     if (!answer) {
       if (status < 300 && jsonObject(text)) throw new Error('the response did not come from Baton');
@@ -368,8 +372,9 @@ export class Client {
       ({ host, tls }) => host === response.headers['x-baton-leader'] && tls === server.tls,
     );
     const isAvoided = performance.now() < (this.#avoidedUntil.get(leader) ?? 0);
-    if (leader >= 0 && !isAvoided && status !== 401) this.#turn = leader;
-    else this.#turn = (index + Number(hasFailed)) % this.#servers.length;
+    const isFollowed = leader >= 0 && !isAvoided && status !== 401;
+    const next = isFollowed ? leader : (index + Number(hasFailed)) % this.#servers.length;
+    this.#turns.noteAnswer(request.path, index, next, status < 300);
     return answer;
   }
 

@@ -5,6 +5,7 @@
 import { compare, key, REASON_CHARS } from './machine/partition.js';
 import { UpcomingPartitions } from './machine/upcoming.js';
 import type { Preparation, PreparationId, UpcomingTopic } from './machine/upcoming.js';
+import { isOverload, Strain } from './strain.js';
 
 const RETRY_MIN = 50;
 const RETRY_MAX = 1_000;
@@ -98,6 +99,7 @@ export interface Problem {
   detail?: string;
   retriable?: boolean;
   retry_after_ms?: number | null;
+  limit?: string | null;
 }
 /** Null: there was no answer. */
 export type Outcome = { response: Response } | { problem: Problem } | null;
@@ -111,6 +113,7 @@ interface Ticket {
   wait: number;
   /** The value of `#news` that it reports. */
   news: number;
+  hedged: boolean;
   /** Whether it has statements, and whether it says that the member leaves. */
   states: boolean;
   leaves: boolean;
@@ -151,6 +154,7 @@ export class Machine {
   #lastTicket = 0;
   #due = 0;
   #failures = 0;
+  #strain = new Strain();
   #failedPolls = 0;
   /** Counts what the coordinator has to know: applied assignments and stopped partitions. */
   #news = 0;
@@ -258,6 +262,8 @@ export class Machine {
     const longest = this.#longPoll();
     const wait = Math.max(0, longest - this.#random(Math.floor(longest / 10) + 1));
     const states = !joins && this.#canState;
+    const left = this.#remainingLease(now);
+    const atRisk = left !== undefined && (this.#failures > 0 || left < Math.floor(this.#lease / 2));
     const ticket: Ticket = {
       number: ++this.#lastTicket,
       sentAt: now,
@@ -265,21 +271,17 @@ export class Machine {
       revision: joins ? this.seen : this.#applied,
       wait,
       news: this.#news,
+      hedged: wait === 0 && atRisk && this.#strain.mayHedge,
       states,
       leaves: states && this.#phase === 'leaving' && this.#worksUntil !== undefined,
     };
     this.#inFlight = ticket;
-    let timeout = this.config.request_timeout_ms;
-    if (this.#lease > 0) {
-      timeout = Math.min(timeout, Math.max(Math.floor(this.#lease / TIMEOUT_FRACTION), 100));
-    }
-    const left = this.#remainingLease(now);
-    const atRisk = left !== undefined && (this.#failures > 0 || left < Math.floor(this.#lease / 2));
+    const timeout = this.#usualTimeout() * this.#strain.factor;
     return {
       ticket: ticket.number,
       member_id: this.config.member_id,
       timeout_ms: timeout,
-      hedged: wait === 0 && atRisk,
+      hedged: ticket.hedged,
       body: {
         ...this.#body(ticket, timeout),
         ...this.#statements(ticket),
@@ -299,6 +301,7 @@ export class Machine {
       else if ('problem' in outcome) this.#failedPolls += 1;
       else this.#failedPolls = 0;
     }
+    this.#recordStrain(ticket, outcome, now);
     if (outcome === null) this.#scheduleRetry(now, undefined);
     else if ('problem' in outcome) this.#refused(ticket, outcome.problem, now);
     else this.#accepted(ticket, outcome.response, now);
@@ -787,6 +790,25 @@ export class Machine {
     this.#due = now + this.#rejoinAfter + this.#random(Math.floor(this.#rejoinAfter / 4) + 20);
   }
 
+  #usualTimeout(): number {
+    const timeout = this.config.request_timeout_ms;
+    if (this.#lease === 0) return timeout;
+    return Math.min(timeout, Math.max(Math.floor(this.#lease / TIMEOUT_FRACTION), 100));
+  }
+
+  #recordStrain(ticket: Ticket, outcome: Outcome, now: number): void {
+    if (outcome && 'response' in outcome) {
+      this.#strain = new Strain();
+      return;
+    }
+    const took = Math.floor(now - ticket.sentAt);
+    if (ticket.hedged) this.#strain.hedgedFor += took;
+    if (this.#remainingLease(now) !== undefined) return;
+    if (outcome && !isOverload(outcome.problem)) this.#strain.joins = 0;
+    // A closed port says nothing about load.
+    else if (outcome || took >= Math.floor(this.#usualTimeout() / 2)) this.#strain.joins += 1;
+  }
+
   /** Longer pauses after each failure, but shorter ones towards the end of the lease. */
   #scheduleRetry(now: number, retryAfter: number | undefined): void {
     this.#failures += 1;
@@ -797,7 +819,7 @@ export class Machine {
         : Math.min(RETRY_MAX, Math.max(Math.floor(left / TIMEOUT_FRACTION), RETRY_MIN));
     const backoff = Math.min(RETRY_MIN << Math.min(this.#failures, 6), limit ?? RETRY_MAX);
     const asked = Math.min(retryAfter ?? 0, limit ?? RETRY_AFTER_MAX);
-    const half = Math.floor(backoff / 2);
+    const half = Math.floor((backoff * this.#strain.factor) / 2);
     this.#due = now + Math.max(half + this.#random(half + 1), asked);
   }
 

@@ -1,10 +1,11 @@
 // Commits and reads of offsets, on the lease thread. Commits share requests, and reads run a few at
 // a time, so that thousands of partitions do not take the heartbeats' sockets.
 import { setTimeout as delay } from 'node:timers/promises';
-import { ATTEMPT_MS, noAnswer, RETRY_MS, type Answer, type Client, type Failure } from './http.js';
+import { ATTEMPT_MS, noAnswer, type Answer, type Client, type Failure } from './http.js';
 import { hex128, type Machine } from './machine.js';
 import { key } from './machine/partition.js';
 import { idOf, type Commit, type Place } from './shared.js';
+import { Backoff } from './strain.js';
 
 /** Half of the server's limit for a body. */
 const BATCH_BYTES = 512 << 10;
@@ -26,6 +27,7 @@ class Queue<T extends Place> {
   #failure: Failure | undefined;
   readonly #sending = new Set<T>();
   #runners = 0;
+  readonly #backoff = new Backoff();
 
   constructor(
     /** Chooses the next batch from the waiting items. */
@@ -72,6 +74,7 @@ class Queue<T extends Place> {
     const entries = answer.body?.[this.field];
     if (!Array.isArray(entries)) return false;
     this.#failure = undefined;
+    this.#backoff.reset();
     const found = new Map((entries as Place[]).map((e) => [this.id(e), e]));
     for (const item of batch) {
       this.#waiting.get(item)?.({ body: { ...found.get(this.id(item)) } });
@@ -90,7 +93,7 @@ class Queue<T extends Place> {
       if (this.resolve(batch, answer)) continue;
       const failure = answer.failure ?? noAnswer('the response did not come from Baton').failure;
       this.#failure = failure.retriable ? failure : undefined;
-      if (failure.retriable) await delay(RETRY_MS);
+      if (failure.retriable) await delay(this.#backoff.pause(failure.problem));
       else for (const item of batch) this.#waiting.get(item)?.({ failure });
     }
     this.#runners -= 1;

@@ -35,6 +35,7 @@ type ticket struct {
 	jumps  time.Duration
 	waitMs int64
 	news   int
+	hedged bool
 	// states: it has statements. leaves: it says that the member leaves.
 	states, leaves bool
 }
@@ -60,18 +61,23 @@ func (m *Machine) NextHeartbeat(now time.Duration) *Heartbeat {
 	}
 	t.leaves = t.states && m.phase == leaving && m.worksUntil != Never
 	m.inFlight = t
-	timeout := m.config.RequestTimeoutMs
-	if m.leaseMs > 0 {
-		timeout = min(timeout, max(m.leaseMs/timeoutFraction, 100))
-	}
+	timeout := m.usualTimeoutMs() * m.strain.factor()
 	atRisk := m.deadline != Never && (m.failures > 0 || m.leaseLeftMs(now) < m.leaseMs/2)
+	t.hedged = t.waitMs == 0 && atRisk && m.strain.mayHedge()
 	return &Heartbeat{
 		Ticket:    t.number,
 		MemberID:  m.config.MemberID,
 		TimeoutMs: timeout,
-		Hedged:    t.waitMs == 0 && atRisk,
+		Hedged:    t.hedged,
 		Body:      m.request(t, timeout),
 	}
+}
+
+func (m *Machine) usualTimeoutMs() int64 {
+	if m.leaseMs == 0 {
+		return m.config.RequestTimeoutMs
+	}
+	return min(m.config.RequestTimeoutMs, max(m.leaseMs/timeoutFraction, 100))
 }
 
 func (m *Machine) request(t *ticket, timeoutMs int64) Request {
@@ -163,6 +169,6 @@ func (m *Machine) scheduleRetry(now time.Duration, askedMs int64) {
 		backoffMax = min(retryMaxMs, max(m.leaseLeftMs(now)/timeoutFraction, retryMinMs))
 		askedMax = backoffMax
 	}
-	half := min(retryMinMs<<min(m.failures, 6), backoffMax) / 2
+	half := min(retryMinMs<<min(m.failures, 6), backoffMax) * m.strain.factor() / 2
 	m.due = now + millis(max(half+m.random(half+1), min(askedMs, askedMax)))
 }

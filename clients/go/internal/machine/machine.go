@@ -84,6 +84,7 @@ type Machine struct {
 	lastTicket                         int
 	due                                time.Duration
 	failures, failedPolls              int
+	strain                             strain
 
 	// news counts what the coordinator has to know: applied assignments and stopped partitions.
 	news        int

@@ -25,6 +25,7 @@ func (m *Machine) HandleOutcome(number int, outcome Outcome, now time.Duration) 
 	if t.waitMs > 0 {
 		m.scorePoll(outcome)
 	}
+	m.recordStrain(t, outcome, now)
 	switch {
 	case outcome.Response != nil:
 		m.accepted(t, outcome.Response, now)

@@ -142,6 +142,7 @@ type Problem struct {
 	Code         string `json:"code"`
 	Retriable    bool   `json:"retriable"`
 	RetryAfterMs int64  `json:"retry_after_ms"`
+	Limit        string `json:"limit"`
 }
 
 // An Outcome is the result of a heartbeat. Both fields are nil if no node responded.

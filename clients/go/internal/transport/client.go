@@ -25,8 +25,8 @@ const (
 	RetryPause = 200 * time.Millisecond
 
 	bodyMax = 64 << 20
-	// hedgeDelay is the time after which an urgent request also goes to the next server.
-	hedgeDelay = 150 * time.Millisecond
+	// hedgeFraction is the part of its timeout after which an urgent request goes to the next server.
+	hedgeFraction = 4
 	// tokenAttempts is the least that a rejected token gets: one address can lead to several nodes.
 	tokenAttempts = 8
 )
@@ -53,6 +53,8 @@ type Request struct {
 	Timeout      time.Duration
 	// Hedged sends copies to further servers if the first one does not answer soon.
 	Hedged bool
+	// IsHeartbeat gives the request a server and connections that other requests do not disturb.
+	IsHeartbeat bool
 	// ticket is set by [Client.Change].
 	ticket string
 }
@@ -66,6 +68,7 @@ type Failure struct {
 	Action       string `json:"action"`
 	Retriable    bool   `json:"retriable"`
 	RetryAfterMs int64  `json:"retry_after_ms"`
+	Limit        string `json:"limit"`
 	// Cause is nil if a node has answered.
 	Cause error `json:"-"`
 }
@@ -74,6 +77,9 @@ type Failure struct {
 func NoAnswer(cause error) *Failure {
 	return &Failure{Code: "NO_ANSWER", Detail: cause.Error(), Retriable: true, Cause: cause}
 }
+
+// isOverload reports whether an overloaded node has refused the request.
+func (f *Failure) isOverload() bool { return f != nil && f.Limit == "load" }
 
 // Message is the detail with the advice.
 func (f *Failure) Message() string {
@@ -91,7 +97,7 @@ type Client struct {
 	*Identity
 	settings  Settings
 	endpoints map[Server]*endpoint
-	turn      atomic.Int32
+	turns     turns
 	// isRejected: all attempts of a request were rejected, and none has succeeded since.
 	isRejected atomic.Bool
 
@@ -112,7 +118,7 @@ func New(s Settings) *Client {
 // Close closes the connections that are not in use.
 func (c *Client) Close() {
 	for _, e := range c.endpoints {
-		e.http.CloseIdleConnections()
+		e.closeIdle(true)
 	}
 }
 
@@ -160,7 +166,7 @@ func (c *Client) Do(ctx context.Context, r Request, result any) *Failure {
 		left = 1
 	}
 	for ; left > 0; left-- {
-		first = int(c.turn.Load())
+		first = c.turns.next(r)
 		if a = c.firstAnswer(ctx, r, content, first); a.failure == nil || a.failure.Code != "UNAUTHENTICATED" {
 			break
 		}
@@ -175,7 +181,8 @@ func (c *Client) Do(ctx context.Context, r Request, result any) *Failure {
 		return a.failure
 	}
 	if ctx.Err() == nil {
-		c.skip(first)
+		c.endpoints[c.settings.Servers[first]].avoid(r.IsHeartbeat)
+		c.turns.noteSilence(r, first, (first+1)%len(c.settings.Servers))
 	}
 	return NoAnswer(fmt.Errorf("no answer from %s: %w", c.settings.Servers[first], a.err))
 }
@@ -198,7 +205,7 @@ func (c *Client) firstAnswer(ctx context.Context, r Request, content []byte, fir
 	for n := range size {
 		go func() {
 			select {
-			case <-time.After(time.Duration(n) * hedgeDelay):
+			case <-time.After(time.Duration(n) * r.Timeout / hedgeFraction):
 				answers <- c.ask(ctx, (first+n)%size, r, content)
 			case <-ctx.Done():
 				answers <- answer{err: ctx.Err()}
@@ -238,23 +245,24 @@ func (c *Client) ask(ctx context.Context, index int, r Request, content []byte) 
 		a.err = c.check(server, response.Header.Get(clusterHeader), a.failure == nil)
 	}
 	if a.err == nil {
-		c.turn.Store(int32(c.chooseNext(index, response)))
+		c.turns.noteAnswer(r, index, c.chooseNext(index, r, response, a.failure), a.failure == nil)
 	} else {
-		c.endpoints[server].http.CloseIdleConnections()
+		c.endpoints[server].closeIdle(r.IsHeartbeat)
 	}
 	return a
 }
 
 // chooseNext returns the server for the next request, given a node's response.
-func (c *Client) chooseNext(index int, response *http.Response) int {
+func (c *Client) chooseNext(index int, r Request, response *http.Response, failure *Failure) int {
 	servers := c.settings.Servers
 	server, next := servers[index], index
 	if response.StatusCode == http.StatusUnauthorized {
-		c.endpoints[server].avoid()
+		c.endpoints[server].avoid(r.IsHeartbeat)
 		return (index + 1) % len(servers)
 	}
-	if response.StatusCode >= 500 {
-		c.endpoints[server].disconnect()
+	// An overloaded node works, and a new connection would add to its load.
+	if response.StatusCode >= 500 && !failure.isOverload() {
+		c.endpoints[server].disconnect(r.IsHeartbeat)
 		next = (index + 1) % len(servers)
 	} else {
 		c.isRejected.Store(false)
@@ -277,7 +285,11 @@ func (c *Client) exchange(
 		return nil, nil, err
 	}
 	request.Header = header
-	response, err := c.endpoints[s].http.RoundTrip(request)
+	pool := c.endpoints[s].others
+	if r.IsHeartbeat {
+		pool = c.endpoints[s].heartbeats
+	}
+	response, err := pool.RoundTrip(request)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -301,9 +313,4 @@ func (c *Client) currentToken() string {
 		c.token, c.tokenProblem = cmp.Or(token, c.token), err != nil
 	}
 	return c.token
-}
-
-func (c *Client) skip(index int) {
-	c.endpoints[c.settings.Servers[index]].avoid()
-	c.turn.CompareAndSwap(int32(index), int32((index+1)%len(c.settings.Servers)))
 }

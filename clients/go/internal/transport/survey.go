@@ -96,7 +96,7 @@ func (c *Client) chooseCluster(ctx context.Context) error {
 	var lines []string
 	for n, server := range c.servers {
 		lines = append(lines, fmt.Sprint(server, " ", findings[n]))
-		c.endpoints[server].disconnect()
+		c.endpoints[server].disconnect(true)
 	}
 	return noCluster{strings.Join(lines, "; "), cutShort}
 }
@@ -137,7 +137,8 @@ func (c *Client) survey(ctx context.Context) ([]finding, error) {
 }
 
 func (c *Client) askForCluster(ctx context.Context, server Server) finding {
-	probe := Request{Method: http.MethodGet, Path: "/healthz"}
+	// A member's join reuses the connection.
+	probe := Request{Method: http.MethodGet, Path: "/healthz", IsHeartbeat: true}
 	response, _, err := c.exchange(ctx, server, probe, http.Header{}, nil)
 	if err != nil {
 		return finding{isDone: true, err: err}

@@ -19,13 +19,15 @@ from ._access import Access, Server
 from ._connection import Connection, Resolver, Socket, connect
 from ._errors import NoAnswer
 from ._identity import HEADER, Identity
+from ._server_order import ServerOrder
+from ._strain import is_overload
 from ._survey import Answer, Survey
 from ._tasks import NEVER, Task, first_success, wait_for_any
 
 BODY_MAX = 64 << 20
 LINE_MAX = 64 << 10
-# Send a copy of an urgent request to the next server after this time.
-HEDGE_SECONDS = 0.15
+# Send a copy of an urgent request to the next server after this part of its timeout.
+HEDGE_FRACTION = 4
 # How long each server has to name its cluster.
 SURVEY_SECONDS = 3.0
 # How long a server that has failed is not followed as the leader.
@@ -65,7 +67,7 @@ class Client:
         self._servers = access.servers
         self._resolvers = {s: Resolver(s.host, s.port) for s in set(self._servers)}
         self.identity = Identity(access)
-        self._turn = 0
+        self._order = ServerOrder(len(self._servers))
         # All attempts of a request were rejected, and none has succeeded since.
         self._is_rejected = False
         self._avoided_until = dict.fromkeys(self._servers, 0)
@@ -98,7 +100,7 @@ class Client:
     async def _attempt(
         self, method: str, path: str, body: object, seconds: float, hedged: bool, ticket: str | None
     ) -> Response:
-        first = self._turn
+        first = self._order.next(path)
         servers = [
             self._servers[(first + i) % len(self._servers)]
             for i in range(len(self._servers) if hedged else 1)
@@ -108,11 +110,10 @@ class Client:
             partial(self._send, server, method, path, content, ticket) for server in servers
         ]
         try:
-            return await first_success(attempts, HEDGE_SECONDS, _clock.after(seconds))
+            return await first_success(attempts, seconds / HEDGE_FRACTION, _clock.after(seconds))
         except OSError as error:
             self._avoid(servers[0])
-            if self._turn == first:
-                self._turn = (first + 1) % len(self._servers)
+            self._order.note_silence(path, first)
             cause = error if isinstance(error, NoAnswer) else f"{servers[0].netloc}: {error}"
             raise NoAnswer(str(cause)) from error
 
@@ -199,12 +200,12 @@ class Client:
         try:
             while kept:
                 try:
-                    return await self._exchange(server, kept.pop(), request, field)
+                    return await self._exchange(server, kept.pop(), path, request, field)
                 except (ConnectionError, ssl.SSLError):
                     # The server has closed an idle connection. All requests of a member can be
                     # sent twice: the first copy decides.
                     continue
-            return await self._exchange(server, await self._connect(server), request, field)
+            return await self._exchange(server, await self._connect(server), path, request, field)
         except ssl.SSLCertVerificationError as error:
             self._access.reload_ca()
             raise NoAnswer(f"{server.netloc}: {error}. Check `ca` or BATON_CA") from error
@@ -212,7 +213,7 @@ class Client:
             raise NoAnswer(f"{server.netloc}: {error}") from error
 
     async def _exchange(
-        self, server: Server, connection: Connection, request: bytes, field: str | None
+        self, server: Server, connection: Connection, path: str, request: bytes, field: str | None
     ) -> Response:
         reusable = False
         try:
@@ -227,13 +228,17 @@ class Client:
             except OSError:
                 self._close_kept(server)
                 raise
+            # An overloaded node works, and a new connection would add to its load.
+            has_failed = status == 401 or (status >= 500 and not is_overload(body))
             if status == 401:
                 self._avoid(server)
-            elif status >= 500:
+            elif has_failed:
                 self._disconnect(server)
             else:
                 reusable = "close" not in headers.get("connection", "").lower()
-            self._follow_leader(server, status, headers.get("x-baton-leader"))
+            leader = None if status == 401 else headers.get("x-baton-leader")
+            following = self._choose_next(server, has_failed, leader)
+            self._order.note_answer(path, self._servers.index(server), following, status < 300)
             return Response(status, body)
         except (ValueError, IndexError) as error:
             raise OSError(_NOT_HTTP) from error
@@ -243,14 +248,12 @@ class Client:
             else:
                 connection.close()
 
-    def _follow_leader(self, server: Server, status: int, leader: str | None) -> None:
+    def _choose_next(self, server: Server, has_failed: bool, leader: str | None) -> int:
         for i, known in enumerate(self._servers):
             is_leader = known.netloc == leader and known.tls == server.tls
-            if is_leader and status != 401 and _clock.now() >= self._avoided_until[known]:
-                self._turn = i
-                return
-        has_failed = status == 401 or status >= 500
-        self._turn = (self._servers.index(server) + has_failed) % len(self._servers)
+            if is_leader and _clock.now() >= self._avoided_until[known]:
+                return i
+        return (self._servers.index(server) + has_failed) % len(self._servers)
 
     def _avoid(self, server: Server) -> None:
         self._avoided_until[server] = _clock.after(AVOID_SECONDS)

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, TypeAlias
 
 from ._clock import MS
+from ._strain import Strain, is_overload
 from ._upcoming import PreparationId, Preparations, UpcomingEffect
 
 RETRY_MIN_MS = 50
@@ -139,6 +140,7 @@ class Ticket:
     wait_ms: int
     # The value of `Machine._news` that it reports.
     news: int
+    hedged: bool
     # Whether it has statements, and whether it says that the member leaves.
     states: bool
     leaves: bool
@@ -199,6 +201,7 @@ class Machine:
     _last_ticket: int = 0
     _due: int = 0
     _failures: int = 0
+    _strain: Strain = field(default_factory=Strain)
     _failed_polls: int = 0
     # Counts what the coordinator has to know: applied assignments and stopped partitions.
     _news: int = 0
@@ -319,6 +322,8 @@ class Machine:
         wait_ms = max(0, self._long_poll_ms() - self._random(self._long_poll_ms() // 10 + 1))
         self._last_ticket += 1
         states = not joins and self._can_state
+        left = self._remaining_lease_ms(now)
+        at_risk = left is not None and (self._failures > 0 or left < self._lease_ms // 2)
         ticket = Ticket(
             number=self._last_ticket,
             sent_at=now,
@@ -326,20 +331,17 @@ class Machine:
             revision=self.seen if joins else self._applied,
             wait_ms=wait_ms,
             news=self._news,
+            hedged=wait_ms == 0 and at_risk and self._strain.may_hedge(),
             states=states,
             leaves=states and self._phase == "leaving" and self._works_until is not None,
         )
         self.in_flight = ticket
-        timeout_ms = self.config.request_timeout_ms
-        if self._lease_ms:
-            timeout_ms = min(timeout_ms, max(self._lease_ms // TIMEOUT_FRACTION, 100))
-        left = self._remaining_lease_ms(now)
-        at_risk = left is not None and (self._failures > 0 or left < self._lease_ms // 2)
+        timeout_ms = self._usual_timeout_ms() * self._strain.factor()
         return Heartbeat(
             ticket=ticket,
             member_id=self.config.member_id,
             timeout_ms=timeout_ms,
-            hedged=wait_ms == 0 and at_risk,
+            hedged=ticket.hedged,
             body=self._heartbeat_body(ticket, timeout_ms) | self._statements(ticket),
         )
 
@@ -349,6 +351,7 @@ class Machine:
         if ticket is not None:
             if ticket.wait_ms > 0:
                 self._failed_polls = 0
+            self._strain = Strain()
             self._accepted(ticket, response, now)
 
     def handle_problem(self, number: int, problem: Json, now: int) -> None:
@@ -356,6 +359,7 @@ class Machine:
         ticket = self._answered(number, now)
         if ticket is not None:
             self._failed_polls += 1 if ticket.wait_ms > 0 else 0
+            self._record_strain(ticket, problem, now)
             self._refused(ticket, problem, now)
 
     def handle_silence(self, number: int, now: int) -> None:
@@ -363,6 +367,7 @@ class Machine:
         ticket = self._answered(number, now)
         if ticket is not None:
             self._failed_polls += FAILED_POLLS_MAX if ticket.wait_ms > 0 else 0
+            self._record_strain(ticket, None, now)
             self._schedule_retry(now, None)
 
     def callback_finished(self, callback: Callback, granted: Iterable[Granted], now: int) -> None:
@@ -743,6 +748,23 @@ class Machine:
             return self._epoch > 0 and (bool(self._owned) or self._must_say_that_it_leaves())
         return self._phase != "losing"
 
+    def _usual_timeout_ms(self) -> int:
+        if not self._lease_ms:
+            return self.config.request_timeout_ms
+        return min(self.config.request_timeout_ms, max(self._lease_ms // TIMEOUT_FRACTION, 100))
+
+    def _record_strain(self, ticket: Ticket, problem: Json | None, now: int) -> None:
+        took_ms = (now - ticket.sent_at) // MS
+        if ticket.hedged:
+            self._strain.hedged_ms += took_ms
+        if self._deadline is not None:
+            return
+        if problem is not None and not is_overload(problem):
+            self._strain.joins = 0
+        elif problem is not None or took_ms >= self._usual_timeout_ms() // 2:
+            # A closed port says nothing about load.
+            self._strain.joins += 1
+
     def _remaining_lease_ms(self, now: int) -> int | None:
         return None if self._deadline is None else max(0, self._deadline - now) // MS
 
@@ -788,6 +810,7 @@ class Machine:
         backoff = min(
             RETRY_MIN_MS << min(self._failures, 6), RETRY_MAX_MS if limit is None else limit
         )
+        backoff *= self._strain.factor()
         asked = min(retry_after_ms or 0, RETRY_AFTER_MAX_MS if limit is None else limit)
         pause_ms = max(backoff // 2 + self._random(backoff // 2 + 1), asked)
         self._due = now + pause_ms * MS

@@ -16,6 +16,7 @@ from urllib.parse import quote, urlencode
 from ._errors import BatonError, Lost, NoAnswer, OffsetRefused, Refused
 from ._http import Client
 from ._machine import Json, Machine, Partition
+from ._strain import Backoff
 from ._tasks import sleep
 
 REQUEST_SECONDS = 1.5
@@ -86,6 +87,7 @@ class Requests:
         self._http, self._machine, self._spawn = http, machine, spawn
         self._commits: deque[Commit] = deque()
         self._reads: deque[Read] = deque()
+        self._backoff = Backoff()
         self._is_committing = False
         self._readers = 0
         self._is_watching = False
@@ -197,10 +199,12 @@ class Requests:
         try:
             response = await self._http.request(method, path, body, REQUEST_SECONDS)
         except NoAnswer as error:
-            cause = str(error)
+            cause, problem = str(error), None
         else:
             if response.status == 200:
+                self._backoff.reset()
                 return response.body
+            problem = response.body
             code = response.body.get("code")
             cause = response.body.get("detail") or f"status {response.status}"
             if not response.body.get("retriable"):
@@ -214,7 +218,7 @@ class Requests:
                 self._reads.appendleft(request)
         for waiting in itertools.chain(self._commits, self._reads):
             waiting.cause = cause
-        await sleep(RETRY_SECONDS)
+        await sleep(self._backoff.pause(problem))
         return None
 
 

@@ -42,7 +42,7 @@ const STATES: [State; 12] = [
     State::LeavingDuringJoin,
 ];
 
-/// Every code of today, two of a later version, and no response at all.
+/// Every code of today, two of a later version, an overload, and no response at all.
 fn errors() -> Vec<Option<Problem>> {
     let known = code::TABLE.iter().map(|code| (code.code, code.retriable));
     let problem = |(code, retriable)| {
@@ -51,26 +51,32 @@ fn errors() -> Vec<Option<Problem>> {
         Some(problem)
     };
     let unknown = [("A_CODE_OF_2031", true), ("A_CODE_OF_2032", false)];
-    known.chain(unknown).map(problem).chain([None]).collect()
+    let overload = Problem::new(code::UNAVAILABLE, "").at_limit(LOAD_LIMIT).after(300);
+    known.chain(unknown).map(problem).chain([Some(overload), None]).collect()
 }
 
 pub fn walks() -> impl Iterator<Item = Value> {
-    let cases = STATES.into_iter().flat_map(|state| errors().into_iter().map(move |e| (state, e)));
-    cases.zip(1..).map(|((state, error), seed)| walk(seed, state, error))
+    // An error arrives at once. Silence also lasts for a moment, or until the timeout.
+    let errors = errors().into_iter().map(|error| (error, 0));
+    let errors: Vec<_> = errors.chain([(None, 400), (None, 1_500)]).collect();
+    let cases =
+        STATES.into_iter().flat_map(move |s| errors.clone().into_iter().map(move |e| (s, e)));
+    cases.zip(1..).map(|((state, (error, took_ms)), seed)| walk(seed, state, error, took_ms))
 }
 
-fn walk(seed: u64, state: State, error: Option<Problem>) -> Value {
+fn walk(seed: u64, state: State, error: Option<Problem>, took_ms: u64) -> Value {
     let is_plain =
         matches!(state, State::JoinedWithoutStatements | State::LeavingWithoutStatements);
     let mut rng = Rng(seed);
     let config = config(&mut rng);
     let mut w = Walk::new(seed, rng, config, if is_plain { Kind::Plain } else { Kind::Statements });
     let code = error.as_ref().map_or("no response", |problem| &problem.code);
-    w.recording["case"] = json!(format!("{state:?}: {code}"));
+    w.recording["case"] = json!(format!("{state:?}: {code} after {took_ms} ms"));
     w.enter(state);
     for _ in 0..REFUSALS {
         let Some(ticket) = w.await_heartbeat() else { break };
         let outcome = error.clone().map_or(HeartbeatOutcome::NoAnswer, HeartbeatOutcome::Refused);
+        w.now += took_ms * MS;
         w.apply(|w| w.deliver(ticket, outcome));
     }
     w.recording

@@ -294,7 +294,10 @@ impl Walk {
             HeartbeatOutcome::NoAnswer => json!(null),
             HeartbeatOutcome::Accepted(response) => json!({"response": response}),
             HeartbeatOutcome::Refused(p) => json!({"problem": {
-                "code": p.code, "retriable": p.retriable, "retry_after_ms": p.retry_after_ms
+                "code": p.code,
+                "retriable": p.retriable,
+                "retry_after_ms": p.retry_after_ms,
+                "limit": p.limit,
             }}),
         };
         self.machine.handle_response(ticket, outcome, self.now);

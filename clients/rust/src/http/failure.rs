@@ -19,6 +19,11 @@ use std::{collections::BTreeSet, fmt::Display, time::Duration};
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The longest pause after a 503. The next attempt may reach another node.
 const UNAVAILABLE_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The longest pause that an overloaded node can ask for.
+const OVERLOAD_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The longest usual pause. It doubles after each timeout or overload in a row, up to the limit.
+const PAUSE: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// One address can lead to several nodes, so a rejected token gets at least this many attempts.
 const TOKEN_ATTEMPTS: usize = 8;
 
@@ -192,6 +197,8 @@ pub(super) struct Attempts {
     useful: BTreeSet<Address>,
     /// How often a rejected token is still tried at another node.
     pub token_retries: usize,
+    /// The longest pause after the next attempt.
+    backoff: Duration,
 }
 
 impl Attempts {
@@ -204,6 +211,7 @@ impl Attempts {
             is_deletion: method == Method::DELETE && !path.contains("/offsets"),
             is_uncertain: false,
             token_retries: given.len().max(TOKEN_ATTEMPTS) - 1,
+            backoff: PAUSE,
             useful: given.into_iter().collect(),
         }
     }
@@ -226,6 +234,8 @@ impl Attempts {
         result: Result<Reply, Failure>,
         is_sent: bool,
     ) -> Result<Next, Error> {
+        let is_strained =
+            result.as_ref().map_or_else(|f| f.silent_host.is_some(), Reply::is_overload);
         let (error, asked) = match result {
             Ok(reply) if reply.is_success() => return Ok(Next::Done(reply)),
             Ok(reply) if self.has_deleted(&reply) => {
@@ -250,9 +260,17 @@ impl Attempts {
                 (f.error, f.retry_after)
             }
         };
-        let pause = Duration::from_millis(50 + (entropy() % 50) as u64);
-        let pause = pause.max(asked.unwrap_or_default());
+        let pause = self.next_pause(is_strained).max(asked.unwrap_or_default());
         if pause >= self.time_left() { Err(error) } else { Ok(Next::RetryAfter(pause)) }
+    }
+
+    /// `is_strained`: the attempt has timed out, or an overloaded node has refused it.
+    fn next_pause(&mut self, is_strained: bool) -> Duration {
+        let longest = if is_strained { self.backoff } else { PAUSE };
+        self.backoff = if is_strained { BACKOFF_MAX.min(2 * longest) } else { PAUSE };
+        // Backing off leaves time for another attempt.
+        let half = longest.min(PAUSE.max(self.time_left() / 2)) / 2;
+        half + Duration::from_millis((entropy() % half.as_millis()) as u64)
     }
 
     /// Whether there is nothing to delete because an earlier attempt has succeeded.
@@ -267,6 +285,9 @@ impl Attempts {
         let asked = problem.retry_after_ms.map(Duration::from_millis);
         let error = |problem| Error::Refused(Box::new(problem));
         match reply.status {
+            503 if problem.is_overload() => {
+                Ok((error(problem), asked.map(|a| a.min(OVERLOAD_PAUSE_MAX))))
+            }
             503 => {
                 self.is_uncertain |= is_sent && problem.code == code::UNAVAILABLE;
                 Ok((error(problem), asked.map(|a| a.min(UNAVAILABLE_PAUSE_MAX))))

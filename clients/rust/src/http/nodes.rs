@@ -100,6 +100,9 @@ pub(super) struct NodeSelector {
     /// All attempts of a call were rejected for their token, and none has succeeded since.
     pub is_rejected: bool,
     leader: Option<Address>,
+    /// Where the last accepted poll has led. An overloaded node lets new connections wait, so the
+    /// next poll goes there even if a commit has timed out meanwhile.
+    polled: Option<Address>,
     /// The leader's address that is to be checked.
     hint: Option<Hint>,
     records: BTreeMap<Address, Record>,
@@ -114,6 +117,7 @@ impl NodeSelector {
             refusals: 0,
             is_rejected: false,
             leader: None,
+            polled: None,
             hint: None,
             records,
         }
@@ -151,12 +155,14 @@ impl NodeSelector {
     /// The next request goes to the leader that the response names, or else again to the node that
     /// has responded.
     fn record_reply(&mut self, from: &Address, reply: &Reply) {
-        self.refusals = if reply.status == 503 { self.refusals + 1 } else { 0 };
+        // An overloaded node works, and a new connection would add to its load.
+        let is_unavailable = reply.status == 503 && !reply.is_overload();
+        self.refusals = if is_unavailable { self.refusals + 1 } else { 0 };
         self.is_rejected &= reply.status >= 500;
         let named = self.named_leader(from, reply);
         match named {
             Some(leader) if leader != *from => self.leader = Some(leader),
-            _ if reply.status == 503 => self.skip(from),
+            _ if is_unavailable => self.skip(from),
             _ => {
                 self.leader = Some(from.clone());
                 if let Some(record) = self.records.get_mut(from) {
@@ -214,6 +220,7 @@ impl NodeSelector {
         }
         self.records.insert(address.clone(), Record { is_checked: true, ..Record::default() });
         self.leader = Some(address);
+        self.polled = None;
     }
 }
 
@@ -234,6 +241,19 @@ impl HttpClient {
             });
         }
         target
+    }
+
+    /// Like [`target`](Self::target), for a heartbeat or another poll.
+    pub(super) fn poll_target(&self) -> Address {
+        let target = self.target();
+        self.selector().polled.take().unwrap_or(target)
+    }
+
+    pub(super) fn record_poll(&self, address: &Address, result: &Result<Reply, Failure>) {
+        self.record_result(address, result);
+        let mut selector = self.selector();
+        let is_accepted = result.as_ref().is_ok_and(Reply::is_success);
+        selector.polled = is_accepted.then(|| selector.target());
     }
 
     pub(super) fn record_result(&self, address: &Address, result: &Result<Reply, Failure>) {

@@ -46,36 +46,40 @@ impl MemberStateMachine {
         self.last_ticket += 1;
         let revision = if joins { self.seen } else { self.applied };
         let states = !joins && self.statements.are_accepted;
+        // A member without a lease has time. Copies of its join would delay a busy coordinator.
+        let at_risk = self
+            .remaining_lease_ms(now)
+            .is_some_and(|left| self.failures > 0 || left < self.lease_ms / 2);
         let ticket = HeartbeatTicket {
             number: self.last_ticket,
             sent_at: now,
             revision,
             wait_ms,
             news: self.news,
+            hedged: wait_ms == 0 && at_risk && self.strain.may_hedge(),
             states,
             leaves: states && self.phase == Phase::Leaving && self.statements.works_until.is_some(),
         };
         (self.in_flight, self.jumped_in_flight) = (Some(ticket), 0);
-        let timeout_ms = if self.lease_ms == 0 {
-            self.config.request_timeout_ms
-        } else {
-            self.config.request_timeout_ms.min((self.lease_ms / TIMEOUT_FRACTION).max(100))
-        };
-        // A member without a lease has time. Copies of its join would delay a busy coordinator.
-        let at_risk = self
-            .remaining_lease_ms(now)
-            .is_some_and(|left| self.failures > 0 || left < self.lease_ms / 2);
+        let timeout_ms = self.usual_timeout_ms() * self.strain.factor();
         Some(OutgoingHeartbeat {
             ticket,
             member_id: self.config.member_id.clone(),
             timeout_ms,
-            hedged: wait_ms == 0 && at_risk,
+            hedged: ticket.hedged,
             body: HeartbeatRequest {
                 prepared: self.upcoming.send_reports(ticket.number),
                 handing_over: states && self.upcoming.hand_over.is_some(),
                 ..self.heartbeat_body(ticket, timeout_ms)
             },
         })
+    }
+
+    pub(super) fn usual_timeout_ms(&self) -> u64 {
+        if self.lease_ms == 0 {
+            return self.config.request_timeout_ms;
+        }
+        self.config.request_timeout_ms.min((self.lease_ms / TIMEOUT_FRACTION).max(100))
     }
 
     fn heartbeat_body(&self, ticket: HeartbeatTicket, timeout_ms: u64) -> HeartbeatRequest {
@@ -184,6 +188,7 @@ impl MemberStateMachine {
             .map(|left| RETRY_MAX_MS.min((left / RETRY_FRACTION).max(RETRY_MIN_MS)));
         let backoff =
             (RETRY_MIN_MS << self.failures.min(6)).min(lease_limit.unwrap_or(RETRY_MAX_MS));
+        let backoff = backoff * self.strain.factor();
         let asked = retry_after_ms.unwrap_or(0).min(lease_limit.unwrap_or(RETRY_AFTER_MAX_MS));
         let ms = (backoff / 2 + self.random(backoff / 2 + 1)).max(asked);
         self.due = now + ms * MS;

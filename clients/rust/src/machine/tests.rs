@@ -3,6 +3,7 @@
 mod clock_jumps;
 mod schedule;
 mod statements;
+mod strain;
 
 use super::*;
 use crate::clock::MS;

@@ -2,6 +2,7 @@ package baton.client;
 
 import static java.util.stream.Collectors.groupingBy;
 
+import baton.client.internal.Backoff;
 import baton.client.internal.Client;
 import baton.client.internal.Client.Request;
 import baton.client.internal.Failure;
@@ -260,6 +261,7 @@ final class Offsets {
     }
 
     private void run() {
+      Backoff backoff = new Backoff();
       for (List<Call> batch = next(List.of()); !batch.isEmpty(); batch = next(batch)) {
         try {
           while (isPaused) {
@@ -267,9 +269,11 @@ final class Offsets {
           }
           send(batch, request.apply(batch));
           lastFailure = null;
+          backoff.reset();
         } catch (Failure | InterruptedException | RuntimeException | Error e) {
           lastFailure = e.getMessage();
-          LockSupport.parkNanos(Client.RETRY_PAUSE_MS * 1_000_000);
+          Json problem = e instanceof Failure failure ? failure.problem() : null;
+          LockSupport.parkNanos(backoff.pauseMs(problem) * 1_000_000);
         }
       }
     }

@@ -15,7 +15,6 @@ import java.util.Map;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorCompletionService;
 import java.util.concurrent.Future;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 
 /**
@@ -29,7 +28,8 @@ public final class Client {
   public static final long ATTEMPT_MS = 1_500;
   public static final long RETRY_PAUSE_MS = 200;
 
-  private static final long HEDGE_DELAY = MILLISECONDS.toNanos(150);
+  /** A copy of an urgent request goes to the next server after this part of its timeout. */
+  private static final int HEDGE_FRACTION = 4;
   /** How long each server has to name its cluster. */
   private static final long SURVEY_TIMEOUT = MILLISECONDS.toNanos(3_000);
   private static final String CLUSTER = "X-Baton-Cluster";
@@ -62,7 +62,7 @@ public final class Client {
   private final Consumer<String> warn;
   private final Identity identity;
   private final List<Endpoint> endpoints;
-  private final AtomicInteger turn = new AtomicInteger();
+  private final Turns turns;
   /** All attempts of a request were rejected, and none has succeeded since. */
   private volatile boolean isRejected;
 
@@ -72,6 +72,7 @@ public final class Client {
     this.servers = servers;
     this.credentials = credentials;
     this.warn = warn;
+    turns = new Turns(servers.size());
     identity = new Identity(servers.size(), cluster, warn);
     List<Endpoint> all = servers.stream().map(server -> new Endpoint(server, credentials)).toList();
     endpoints = all;
@@ -160,13 +161,13 @@ public final class Client {
   public Json send(Request request, boolean hedged) throws Failure, InterruptedException {
     tryToChooseCluster(Machine.NEVER);
     for (int left = isRejected ? 1 : Math.max(servers.size(), TOKEN_ATTEMPTS); ; left--) {
-      int first = turn.get();
+      int first = turns.next(request.path);
       try {
         return firstAnswer(request, first, hedged ? servers.size() : 1);
       } catch (Failure failure) {
         if (failure.problem() == null) {
           endpoints.get(first).avoid();
-          turn.compareAndSet(first, (first + 1) % servers.size());
+          turns.noteSilence(request.path, first);
         }
         if (!failure.is("UNAUTHENTICATED")) {
           throw failure;
@@ -187,7 +188,8 @@ public final class Client {
     Failure failure = null;
     try {
       for (int failed = 0; failed < copies && System.nanoTime() - start < limit; ) {
-        long next = sent.size() < copies ? Math.min(sent.size() * HEDGE_DELAY, limit) : limit;
+        long hedgeAt = sent.size() * limit / HEDGE_FRACTION;
+        long next = sent.size() < copies ? Math.min(hedgeAt, limit) : limit;
         Future<Json> answer = answers.poll(start + next - System.nanoTime(), NANOSECONDS);
         if (answer == null && next < limit) {
           int index = (first + sent.size()) % servers.size();
@@ -246,7 +248,7 @@ public final class Client {
       endpoints.get(index).closeIdle();
       throw foreign;
     }
-    turn.set(chooseNext(index, reply));
+    turns.noteAnswer(r.path, index, chooseNext(index, reply), isSuccess);
     if (!isSuccess) {
       throw new Failure(json);
     }
@@ -259,7 +261,10 @@ public final class Client {
     if (reply.status() == 401) {
       endpoints.get(index).avoid();
       return next;
-    } else if (reply.status() >= 500) {
+    }
+    // An overloaded node works, and a new connection would add to its load.
+    boolean hasFailed = reply.status() >= 500 && !Strain.isOverload(reply.json());
+    if (hasFailed) {
       endpoints.get(index).disconnect();
     } else {
       isRejected = false;
@@ -271,7 +276,7 @@ public final class Client {
         return i;
       }
     }
-    return reply.status() >= 500 ? next : index;
+    return hasFailed ? next : index;
   }
 
   private Failure noAnswer(int index, Object why) {

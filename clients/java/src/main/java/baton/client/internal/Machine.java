@@ -42,7 +42,7 @@ public final class Machine {
   public record Heartbeat(long ticket, long timeoutMs, boolean hedged, Map<String, Object> body) {}
 
   private record Ticket(long number, long sentAt, long jumps, long waitMs, long news,
-      boolean states, boolean leaves) {}
+      boolean hedged, boolean states, boolean leaves) {}
 
   private enum Phase { JOINING, JOINED, LOSING, LEAVING }
 
@@ -61,6 +61,7 @@ public final class Machine {
   private long jumps;
   private long intervalMs = 1_000, leaseMs, rejoinAfterMs;
   private Ticket inFlight;
+  private Strain strain = new Strain();
   private long lastTicket, due, failures, failedPolls;
   /** Counts what the coordinator has to know: applied assignments and stopped partitions. */
   private long news;
@@ -155,11 +156,15 @@ public final class Machine {
     long waitMs = max(0, longPollMs() - random(longPollMs() / 10 + 1));
     boolean states = epoch > 0 && canState;
     boolean leaves = states && phase == Phase.LEAVING && worksUntil != NEVER;
-    inFlight = new Ticket(++lastTicket, now, jumps, waitMs, news, states, leaves);
-    long timeout =
-        min(config.timeoutMs, leaseMs > 0 ? max(leaseMs / TIMEOUT_FRACTION, 100) : NEVER);
     boolean atRisk = deadline != NEVER && (failures > 0 || leaseLeftMs(now) < leaseMs / 2);
-    return new Heartbeat(lastTicket, timeout, waitMs == 0 && atRisk, request(inFlight, timeout));
+    boolean hedged = waitMs == 0 && atRisk && strain.mayHedge();
+    inFlight = new Ticket(++lastTicket, now, jumps, waitMs, news, hedged, states, leaves);
+    long timeout = usualTimeoutMs() * strain.factor();
+    return new Heartbeat(lastTicket, timeout, hedged, request(inFlight, timeout));
+  }
+
+  private long usualTimeoutMs() {
+    return min(config.timeoutMs, leaseMs > 0 ? max(leaseMs / TIMEOUT_FRACTION, 100) : NEVER);
   }
 
   private Map<String, Object> request(Ticket t, long timeoutMs) {
@@ -199,8 +204,18 @@ public final class Machine {
       failedPolls = response != null ? 0 : failedPolls + (problem != null ? 1 : FAILED_POLLS_MAX);
     }
     if (response != null) {
+      strain = new Strain();
       accepted(t, response, now);
-    } else if (problem != null) {
+      return;
+    }
+    long tookMs = (now - t.sentAt) / MS;
+    if (t.hedged) {
+      strain.recordHedge(tookMs);
+    }
+    if (deadline == NEVER) {
+      strain.recordFailedJoin(problem, tookMs >= usualTimeoutMs() / 2);
+    }
+    if (problem != null) {
       refused(t, problem, now);
     } else {
       scheduleRetry(now, 0);
@@ -518,7 +533,7 @@ public final class Machine {
     failures++;
     long backoffMax = min(RETRY_MAX_MS, max(leaseLeftMs(now) / TIMEOUT_FRACTION, RETRY_MIN_MS));
     long askedMax = deadline == NEVER ? RETRY_AFTER_MAX_MS : backoffMax;
-    long half = min(RETRY_MIN_MS << min(failures, 6), backoffMax) / 2;
+    long half = min(RETRY_MIN_MS << min(failures, 6), backoffMax) * strain.factor() / 2;
     due = now + max(half + random(half + 1), min(askedMs, askedMax)) * MS;
   }
 

@@ -1,0 +1,55 @@
+"""A worker makes way for an overloaded node. `cargo xtask soak overload` overloads real ones."""
+
+import time
+from itertools import pairwise
+
+import pytest
+
+from ingress import Ingress
+
+REFUSALS = 4
+OVERLOAD = {
+    "type": "urn:baton:problem:unavailable",
+    "title": "The group or the cluster is unavailable",
+    "status": 503,
+    "code": "UNAVAILABLE",
+    "detail": "the node is shedding load: nothing was changed",
+    "action": "Retry after retry_after_ms.",
+    "retriable": True,
+    "retry_after_ms": 400,
+    "limit": "load",
+}
+
+
+def refused_then_served(server, worker, name, is_refused):
+    """Runs a worker until it has committed. Returns the times of the refused requests and of the
+    next one, and whether each connection with a refusal was used again."""
+    server.set_keys(name, ["acme"])
+    times, unused_ports = [], set()
+
+    def intercept(request):
+        unused_ports.discard(request.port)
+        if is_refused(request) and len(times) <= REFUSALS:
+            times.append(time.monotonic())
+            if len(times) <= REFUSALS:
+                unused_ports.add(request.port)
+                return 503, OVERLOAD
+        return None
+
+    with Ingress(server.address) as ingress:
+        ingress.keeps_connections, ingress.intercept = True, intercept
+        worker("offsets", TOPIC="", BATON_SERVERS=ingress.url).wait_for("error")
+    assert len(times) == REFUSALS + 1
+    return times, not unused_ports
+
+
+@pytest.mark.parametrize("method", ["POST", "GET", "PUT"], ids=["join", "read", "commit"])
+def test_a_refusal_for_overload_keeps_its_connection_and_is_retried_no_sooner_than_asked(
+    server, worker, name, method
+):
+    def is_refused(request):
+        return request.method == method and f"/groups/{name}/" in request.path
+
+    times, has_kept_connections = refused_then_served(server, worker, name, is_refused)
+    assert min(later - earlier for earlier, later in pairwise(times)) >= 0.39
+    assert has_kept_connections
