@@ -1,4 +1,4 @@
-//! `cargo xtask soak age grown readers`: memory and disk use, with release builds.
+//! `cargo xtask soak age grown readers overload`: memory, disk and CPU use, with release builds.
 
 use super::runbook::python;
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     cargo::{cargo, target_dir},
     releases,
     test::{
-        clients::{SOAK, install_python_packages},
+        clients::{SOAK, build_typescript, install_python_packages},
         services::Service,
     },
 };
@@ -24,6 +24,17 @@ pub fn readers() -> Result<()> {
     let mut script = prepare_script("readers")?;
     // The script starts and stops Kafka itself.
     cargo("build -p baton-kafka-clients")?;
+    python(&mut script)
+}
+
+pub fn overload() -> Result<()> {
+    cargo("build --release -p baton-server")?;
+    cargo("build --release -p baton-kafka-clients")?;
+    cargo("build --release -p baton-client --example fleet")?;
+    install_python_packages(false)?;
+    build_typescript()?;
+    let mut script = Command::new(target_dir().join("python/bin/python"));
+    script.arg(format!("{SOAK}/overload.py")).env("BATON", target_dir().join("release/baton"));
     python(&mut script)
 }
 

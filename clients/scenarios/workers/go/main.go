@@ -250,6 +250,9 @@ func reportReadiness(ctx context.Context, options baton.Options) error {
 }
 
 func run(ctx context.Context, name string) error {
+	if name == "fleet" {
+		return runFleet(ctx)
+	}
 	options := baton.Options{
 		Group:              os.Getenv("GROUP"),
 		Keys:               os.Getenv("TOPIC") == "",

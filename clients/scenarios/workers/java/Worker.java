@@ -43,6 +43,7 @@ public final class Worker {
           print("ended", member.hasEnded());
         }
         case "keys" -> Changes.start();
+        case "fleet" -> Fleet.run();
         case "warm" -> Member.run(options(), new Warm());
         case "ready" -> reportReadiness();
         case "probe" -> probe(handler);
