@@ -237,7 +237,7 @@ async fn connection(
 }
 
 async fn serve_client(
-    stream: TcpStream,
+    mut stream: TcpStream,
     opener: Opener,
     router: Router,
     stop: Stop,
@@ -260,7 +260,7 @@ async fn serve_client(
     let mut client = Connection { address, pool, budget, ..Connection::default() };
     let Some(tls) = opener.tls else {
         // Boxed to keep the task of an open connection small.
-        if !Box::pin(opener.pacer.admit_connection(&stream, false)).await {
+        if !Box::pin(opener.pacer.admit_connection(&mut stream, false)).await {
             return;
         }
         #[cfg(madsim)]

@@ -206,7 +206,7 @@ impl Gateway {
 
     async fn serve(
         &self,
-        stream: TcpStream,
+        mut stream: TcpStream,
         peer: SocketAddr,
         slot: Option<u16>,
         place: Arc<Slot>,
@@ -217,8 +217,12 @@ impl Gateway {
             return;
         }
         let broker = broker.flatten();
+        if self.config.tls.is_none()
+            && !self.config.pacer.admit_connection(&mut stream, false).await
+        {
+            return;
+        }
         let served = match &self.config.tls {
-            None if !self.config.pacer.admit_connection(&stream, false).await => return,
             None => connection::serve(self, stream, peer.ip(), Entry::from(broker).at(place)).await,
             Some(tls) => self.serve_tls(tls, stream, peer, broker, place).await,
         };
@@ -252,7 +256,7 @@ impl Gateway {
         tokio::time::timeout(connection::LOGIN_TIMEOUT, stream.readable())
             .await
             .map_err(std::io::Error::other)??;
-        if !self.config.pacer.admit_connection(&stream, true).await {
+        if !self.config.pacer.admit_connection(&mut stream, true).await {
             return Ok(());
         }
         let (stream, _) =

@@ -41,13 +41,13 @@ pub fn has_disconnected() -> bool {
 
 /// Resolves when the client has closed the connection, even if unread data precedes the end.
 #[cfg(all(target_os = "linux", not(madsim)))]
-pub async fn closed(stream: &TcpStream) {
+pub async fn closed(stream: &mut TcpStream) {
     // The socket is not registered for urgent data, so only its end satisfies this interest.
     let _ = stream.ready(tokio::io::Interest::PRIORITY).await;
 }
 
 #[cfg(not(all(target_os = "linux", not(madsim))))]
-pub async fn closed(_: &TcpStream) {
+pub async fn closed(_: &mut TcpStream) {
     std::future::pending().await
 }
 

@@ -128,7 +128,7 @@ impl Pacer {
     }
 
     /// Waits for the turn of a new connection. Returns false if it should be closed instead.
-    pub async fn admit_connection(&self, stream: &TcpStream, has_tls: bool) -> bool {
+    pub async fn admit_connection(&self, stream: &mut TcpStream, has_tls: bool) -> bool {
         let (work, no_group) = (Deferrable::Connection { has_tls }, GroupId::from(""));
         let Some(turn) = self.enqueue(work, &no_group) else { return true };
         let began = Instant::now();

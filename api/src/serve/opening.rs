@@ -20,7 +20,8 @@ pub async fn accept_tls(
     let client = stream.peer_addr().ok();
     #[cfg(not(madsim))]
     let stream = await_hello(stream).await?;
-    if !pacer.admit_connection(&stream, true).await {
+    let mut stream = stream;
+    if !pacer.admit_connection(&mut stream, true).await {
         return None;
     }
     let accepted = tls.accept(stream).await.map(|(stream, names)| (Box::new(stream), names));

@@ -148,13 +148,13 @@ async fn a_connection_stops_waiting_only_when_its_client_has_gone() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     client.write_all(b"hello").await.unwrap();
-    let (stream, _) = listener.accept().await.unwrap();
+    let (mut stream, _) = listener.accept().await.unwrap();
     stream.readable().await.unwrap();
-    assert!(Pacer::default().admit_connection(&stream, true).await);
-    let pacer = exhausted();
-    let mut turn = std::pin::pin!(pacer.admit_connection(&stream, true));
+    assert!(Pacer::default().admit_connection(&mut stream, true).await);
+    let (pacer, began) = (exhausted(), Instant::now());
+    let mut turn = std::pin::pin!(pacer.admit_connection(&mut stream, true));
     assert!(tokio::time::timeout(MOMENT, &mut turn).await.is_err(), "unread data is not the end");
     drop(client);
-    tokio::time::timeout(PATIENCE, crate::client_socket::closed(&stream)).await.unwrap();
-    assert_eq!(tokio::time::timeout(Duration::ZERO, turn).await, Ok(false));
+    assert!(!turn.await);
+    assert!(began.elapsed() < CONNECTION_WAIT, "it has waited until its limit");
 }

@@ -56,7 +56,8 @@ impl WaitingClient<'_> {
             Deferrable::Join => load.joins.acquire_many(1),
             _ => load.commits.acquire_many(work.cost().min(load.commits_max) as u32),
         };
-        self.room = tokio::time::timeout_at(until, room).await.ok().and_then(Result::ok);
+        let patience = until.saturating_duration_since(Instant::now());
+        self.room = tokio::time::timeout(patience, room).await.ok().and_then(Result::ok);
         self.room.is_some()
     }
 }
