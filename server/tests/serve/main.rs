@@ -333,6 +333,6 @@ fn a_node_with_another_secret_says_that_it_is_refused() {
     let _nodes = [start(1, &first[0]), start(2, &second[0])];
     eventually("the reason", || {
         let (_, printed) = dir.run(&["health", "--local", "--servers", &first[0]], &[]);
-        printed.contains("refused (node 2: the peer refused").then_some(())
+        printed.contains(&format!("refused (node 2: {}: the peer refused", second[1])).then_some(())
     });
 }

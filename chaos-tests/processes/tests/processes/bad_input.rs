@@ -5,7 +5,7 @@
 use baton_process_tests::{
     disk::SmallDisk,
     http::call,
-    launcher::{DevCluster, TempDir, baton, output},
+    launcher::{DevCluster, Process, TempDir, baton, output},
     *,
 };
 use baton_testkit::{PATIENCE, eventually, reserve_address, reserve_ports, skip};
@@ -115,7 +115,7 @@ fn malformed_requests_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn nodes_with_wrong_data_or_ports_do_not_start() {
+fn nodes_with_wrong_data_or_ports_do_not_serve() {
     let mut w = ProcessCluster::start("nodes", 4, Duration::from_secs(6));
     let peers = w.peer_list();
     let (http, peer) = (reserve_address(), reserve_address());
@@ -141,7 +141,15 @@ fn nodes_with_wrong_data_or_ports_do_not_start() {
         file["cluster"].as_str().map(drop)
     });
     other.kill_node(2);
-    assert_refused("2", &foreign, &peers, &["cluster"]);
+    // Its addresses might only be outdated, so it keeps running.
+    let mut stranger = baton(&["serve", "--node-id", "2", "--data", &foreign, "--http", &http]);
+    stranger.args(["--peers", &peers, "--secret-file", &secret]);
+    let mut stranger = Process::start(&mut stranger, &dir.join("stranger.log"));
+    eventually("the node is unready, and names the other cluster", || {
+        let (status, _, text) = call(&http, "GET", "/readyz", "", PATIENCE).ok()?;
+        (status == 503 && text.contains("belongs to cluster")).then_some(())
+    });
+    stranger.kill();
     other.start_node(2);
     other.wait_ready(2);
     other.delete_files();

@@ -45,7 +45,9 @@ async fn nodes_connect_if_they_share_any_secret() {
             let peers = pair(a, b).await;
             assert_eq!(call(&peers, b"x", 10_000).await.is_ok(), is_shared, "{fixed}");
             let refusal = peers.own.refusals.describe();
-            assert_eq!(refusal.is_some_and(|r| r.contains("node 2: the peer refused")), !is_shared);
+            let expected =
+                format!("node 2: {}: the peer refused", peers.own.addresses.candidates(2)[0]);
+            assert_eq!(refusal.is_some_and(|r| r.contains(&expected)), !is_shared);
         }
     }
 }
