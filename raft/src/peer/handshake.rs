@@ -5,6 +5,7 @@
 //! The connecting side proves one secret. The accepting side answers with the same one, if it is
 //! among its own, and closes the connection otherwise.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -31,6 +32,8 @@ use super::addresses::Addresses;
 /// refuse each other.
 const MAGIC: &[u8; 8] = b"BATPEER3";
 const LOG_AGAIN: Duration = Duration::from_secs(10);
+/// At most so many refusals are logged in that time.
+const LOGGED_MAX: usize = 32;
 const STATEMENT_MAX: usize = 1 << 20;
 
 fn hmac(secret: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
@@ -69,8 +72,8 @@ pub struct LocalIdentity {
     pub(super) restore_guard: RestoreGuard,
     pub(super) addresses: Addresses,
     pub(super) resolver: Resolver,
-    /// The last logged refusal and its time.
-    logged: Arc<Mutex<Option<(String, Instant)>>>,
+    /// The refusals that were logged lately, and when.
+    logged: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 impl LocalIdentity {
@@ -126,20 +129,19 @@ impl LocalIdentity {
     pub(super) fn should_log_refusal(&self, reason: &str) -> bool {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        let known =
-            logged.as_ref().is_some_and(|(last, at)| last == reason && now < *at + LOG_AGAIN);
-        if !known {
-            *logged = Some((reason.into(), now));
+        logged.retain(|_, at| now < *at + LOG_AGAIN);
+        let is_new = logged.len() < LOGGED_MAX && !logged.contains_key(reason);
+        if is_new {
+            logged.insert(reason.into(), now);
         }
-        !known
+        is_new
     }
 
-    /// Makes the last logged refusal older, for tests.
+    /// Makes the logged refusals older, for tests.
     #[cfg(all(test, not(madsim)))]
-    pub(super) fn age_the_last_refusal(&self, by: Duration) {
-        if let Some((_, at)) = self.logged.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
-            *at -= by;
-        }
+    pub(super) fn age_refusals(&self, by: Duration) {
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        logged.values_mut().for_each(|at| *at -= by);
     }
 }
 

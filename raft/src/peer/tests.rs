@@ -190,11 +190,11 @@ fn repeated_refusal_is_logged_every_ten_seconds() {
         own.should_log_refusal("one")
             && !own.should_log_refusal("one")
             && own.should_log_refusal("two")
-            && own.should_log_refusal("one")
+            && !own.should_log_refusal("one")
     );
-    own.age_the_last_refusal(Duration::from_millis(9_900));
+    own.age_refusals(Duration::from_millis(9_900));
     assert!(!own.should_log_refusal("one"));
-    own.age_the_last_refusal(Duration::from_millis(200));
+    own.age_refusals(Duration::from_millis(200));
     assert!(own.should_log_refusal("one") && !own.should_log_refusal("one"));
 }
 
