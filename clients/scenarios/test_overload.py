@@ -6,6 +6,7 @@ from itertools import pairwise
 import pytest
 
 from ingress import Ingress
+from testkit import wait_until
 
 REFUSALS = 4
 OVERLOAD = {
@@ -53,3 +54,27 @@ def test_a_refusal_for_overload_keeps_its_connection_and_is_retried_no_sooner_th
     times, has_kept_connections = refused_then_served(server, worker, name, is_refused)
     assert min(later - earlier for earlier, later in pairwise(times)) >= 0.39
     assert has_kept_connections
+
+
+def test_a_starting_worker_joins_on_the_connection_that_has_answered_its_surveys(
+    server, worker, name
+):
+    server.set_keys(name, ["acme"])
+    probes, joins = [], []
+
+    def record(request):
+        if request.path == "/healthz":
+            probes.append(request.port)
+        elif request.path.endswith("/heartbeat"):
+            joins.append(request.port)
+
+    with Ingress(server.address) as a, Ingress(server.address) as b, Ingress(server.address) as c:
+        a.status = c.status = 502
+        b.keeps_connections, b.intercept = True, record
+        process = worker("offsets", TOPIC="", BATON_SERVERS=f"{a.url},{b.url},{c.url}")
+        wait_until(lambda: len(probes) >= 3)
+        a.refuses_read, a.status = lambda path: path == "/healthz", None
+        c.status = None
+        process.wait_for("error")
+    assert len({*probes, joins[0]}) == 1
+    assert not a.heartbeats

@@ -302,12 +302,14 @@ export class Client {
     signal?.removeEventListener('abort', cancel);
     probes.abort();
     const cluster = survey.cluster(performance.now());
+    const agrees = this.#servers.map((server) => survey.agrees(addressOf(server)));
     if (cluster !== undefined) {
+      this.#turns.begin(agrees.indexOf(true));
       this.identity.choose(cluster);
       return undefined;
     }
     this.#readCa();
-    for (const index of this.#servers.keys()) this.#disconnect(index);
+    for (const index of this.#servers.keys()) if (!agrees[index]) this.#disconnect(index);
     return noAnswer(survey.describeRefusal());
   }
 
@@ -414,9 +416,14 @@ export class Client {
 
   /** Behind a load balancer or a shared name, only a new connection reaches another node. */
   #disconnect(index: number): void {
-    this.#resolver.rotate(this.#servers[index]?.hostname ?? '');
+    const server = this.#servers[index];
+    if (!server) return;
+    this.#resolver.rotate(server.hostname);
     for (const agent of Object.values(this.#agents)) {
-      for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
+      for (const [name, sockets = []] of Object.entries(agent.freeSockets)) {
+        if (!name.startsWith(`${server.hostname}:${server.port}:`)) continue;
+        for (const socket of [...sockets]) socket.destroy();
+      }
     }
   }
 }

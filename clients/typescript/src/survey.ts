@@ -45,6 +45,15 @@ export class Survey {
     return namedClusters([...this.#findings.values()])[0];
   }
 
+  /**
+   * Whether an address has named a cluster, and no other address disagrees. Its connection is then
+   * worth keeping: an overloaded node lets new ones wait.
+   */
+  agrees(address: string): boolean {
+    const clusters = new Set(namedClusters([...this.#findings.values()]));
+    return this.#findings.get(address)?.kind === 'named' && clusters.size === 1;
+  }
+
   describeRefusal(): string {
     const lines = [...this.#findings].map(([address, found]) => `${address} ${describe(found)}`);
     return (

@@ -14,6 +14,10 @@ export class Turns {
 
   constructor(private readonly count: number) {}
 
+  begin(server: number): void {
+    this.#heartbeats = this.#others = server;
+  }
+
   next(path: string): number {
     return HEARTBEAT_OR_LEAVE.test(path) ? this.#heartbeats : this.#others;
   }

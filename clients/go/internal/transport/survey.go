@@ -89,16 +89,36 @@ func (c *Client) chooseCluster(ctx context.Context) error {
 		return nil
 	}
 	findings, cutShort := c.survey(ctx)
+	agreeing := c.agreeing(findings)
 	if _, cluster := judge(findings); cluster != "" && cutShort == nil {
+		c.turns.begin(slices.Index(c.settings.Servers, agreeing[0]))
 		c.adopt(cluster)
 		return nil
 	}
 	var lines []string
 	for n, server := range c.servers {
 		lines = append(lines, fmt.Sprint(server, " ", findings[n]))
-		c.endpoints[server].disconnect(true)
+		if !slices.Contains(agreeing, server) {
+			c.endpoints[server].disconnect(true)
+		}
 	}
 	return noCluster{strings.Join(lines, "; "), cutShort}
+}
+
+// agreeing returns the servers that have named a cluster, or none if they disagree. Their
+// connections are worth keeping: an overloaded node lets new ones wait.
+func (c *Client) agreeing(findings []finding) (servers []Server) {
+	cluster := ""
+	for n, f := range findings {
+		if f.cluster == "" {
+			continue
+		}
+		if cluster != "" && f.cluster != cluster {
+			return nil
+		}
+		cluster, servers = f.cluster, append(servers, c.servers[n])
+	}
+	return servers
 }
 
 // survey asks all servers for their cluster at the same time. It has an error if ctx ends first.

@@ -14,6 +14,12 @@ type turns struct {
 	wasAccepted bool
 }
 
+func (t *turns) begin(server int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.heartbeats, t.others = server, server
+}
+
 func (t *turns) next(r Request) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()

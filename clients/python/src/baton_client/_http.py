@@ -9,9 +9,11 @@ from __future__ import annotations
 import json
 import re
 import ssl
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 from weakref import WeakSet
 
 from . import _clock
@@ -45,6 +47,7 @@ _RESULT_FIELDS = {
     re.compile(r"POST /v1/groups/[^/]+/tickets"): "ticket",
     re.compile(r"GET /v1/topics/"): "partitions",
 }
+_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True)
@@ -151,29 +154,52 @@ class Client:
         finally:
             for task in tasks:
                 task.cancel()
+        agreeing = survey.agreeing()
         try:
             self.identity.choose(survey.conclude(_clock.now()))
         except NoAnswer:
-            for server in self.identity.servers:
+            for server in set(self.identity.servers).difference(agreeing):
                 self._disconnect(server)
             raise
+        self._order.begin(self._servers.index(agreeing[0]))
 
     async def _ask_for_cluster(self, server: Server) -> Answer:
         try:
-            connection = await self._connect(server)
+            return await self._use_connection(server, partial(self._probe, server))
         except ssl.SSLCertVerificationError as error:
             self._access.reload_ca()
             raise OSError(f"{error}. Check `ca` or BATON_CA") from error
+
+    async def _probe(self, server: Server, connection: Connection) -> Answer:
+        reusable = False
         try:
             request = f"GET {server.prefix}/healthz HTTP/1.1\r\nhost: {server.netloc}\r\n\r\n"
             await connection.write(request.encode("latin-1"))
             status, headers = await _read_head(connection)
             await _read_body(connection, status, headers)
+            reusable = HEADER in headers and _stays_open(headers)
         except (ValueError, IndexError) as error:
             raise OSError(_NOT_HTTP) from error
         finally:
-            connection.close()
+            self._put_back(server, connection, reusable)
         return Answer("named", headers[HEADER]) if headers.get(HEADER) else Answer("unnamed")
+
+    async def _use_connection(
+        self, server: Server, use: Callable[[Connection], Awaitable[_Result]]
+    ) -> _Result:
+        kept = self._kept[server]
+        while kept:
+            # The server may have closed an idle connection. All requests of a member can be sent
+            # twice: the first copy decides.
+            with suppress(ConnectionError, ssl.SSLError):
+                return await use(kept.pop())
+        return await use(await self._connect(server))
+
+    def _put_back(self, server: Server, connection: Connection, is_reusable: bool) -> None:
+        if is_reusable:
+            self._kept[server].append(connection)
+        else:
+            connection.close()
 
     async def _connect(self, server: Server) -> Connection:
         tls = self._access.tls if server.tls else None
@@ -195,17 +221,11 @@ class Client:
         if ticket:
             lines.append(f"x-baton-ticket: {ticket}")
         request = "\r\n".join([*lines, "", ""]).encode("latin-1") + content
-        kept = self._kept[server]
         field = next((f for p, f in _RESULT_FIELDS.items() if p.match(f"{method} {path}")), None)
         try:
-            while kept:
-                try:
-                    return await self._exchange(server, kept.pop(), path, request, field)
-                except (ConnectionError, ssl.SSLError):
-                    # The server has closed an idle connection. All requests of a member can be
-                    # sent twice: the first copy decides.
-                    continue
-            return await self._exchange(server, await self._connect(server), path, request, field)
+            return await self._use_connection(
+                server, lambda connection: self._exchange(server, connection, path, request, field)
+            )
         except ssl.SSLCertVerificationError as error:
             self._access.reload_ca()
             raise NoAnswer(f"{server.netloc}: {error}. Check `ca` or BATON_CA") from error
@@ -235,7 +255,7 @@ class Client:
             elif has_failed:
                 self._disconnect(server)
             else:
-                reusable = "close" not in headers.get("connection", "").lower()
+                reusable = _stays_open(headers)
             leader = None if status == 401 else headers.get("x-baton-leader")
             following = self._choose_next(server, has_failed, leader)
             self._order.note_answer(path, self._servers.index(server), following, status < 300)
@@ -243,10 +263,7 @@ class Client:
         except (ValueError, IndexError) as error:
             raise OSError(_NOT_HTTP) from error
         finally:
-            if reusable:
-                self._kept[server].append(connection)
-            else:
-                connection.close()
+            self._put_back(server, connection, reusable)
 
     def _choose_next(self, server: Server, has_failed: bool, leader: str | None) -> int:
         for i, known in enumerate(self._servers):
@@ -305,6 +322,10 @@ async def _read_body(connection: Connection, status: int, headers: dict[str, str
 def _check_size(size: int) -> None:
     if size > BODY_MAX:
         raise OSError(f"the response is larger than {BODY_MAX} bytes")
+
+
+def _stays_open(headers: dict[str, str]) -> bool:
+    return "close" not in headers.get("connection", "").lower()
 
 
 def _is_from_baton(status: int, body: dict[str, Any], field: str | None) -> bool:

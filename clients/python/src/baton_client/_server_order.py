@@ -20,6 +20,9 @@ class ServerOrder:
         # The server that has accepted the last heartbeat.
         self._accepted_by: int | None = None
 
+    def begin(self, server: int) -> None:
+        self._heartbeats = self._others = server
+
     def next(self, path: str) -> int:
         return self._heartbeats if _HEARTBEAT_OR_LEAVE.match(path) else self._others
 

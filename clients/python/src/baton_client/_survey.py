@@ -57,6 +57,14 @@ class Survey:
         elif self._verdict != former:
             self.ends_at = now + GRACE
 
+    def agreeing(self) -> list[Server]:
+        """The servers that have named a cluster, or none if they disagree.
+
+        Their connections are worth keeping: an overloaded node lets new ones wait.
+        """
+        named = {s: answer.text for s, answer in self._answers.items() if answer.kind == "named"}
+        return list(named) if len(set(named.values())) == 1 else []
+
     def conclude(self, now: int) -> str:
         """The cluster to choose. Raises `NoCluster` after a refusal, and before `ends_at`."""
         if self._verdict != "refuse" and now >= self.ends_at:

@@ -128,6 +128,11 @@ impl NodeSelector {
     pub fn target(&self) -> Address {
         self.leader.as_ref().unwrap_or_else(|| self.current()).clone()
     }
+    /// The next request goes to the first address in turn that has responded.
+    pub fn begin(&mut self, responsive: &[&Address]) {
+        let skipped = self.in_turn().iter().position(|address| responsive.contains(&address));
+        self.next = self.next.wrapping_add(skipped.unwrap_or(0));
+    }
     /// The user's addresses, the next one first.
     pub fn in_turn(&self) -> Vec<Address> {
         let len = self.given.len();

@@ -67,6 +67,13 @@ impl Survey {
         self.named().any(|cluster| Some(cluster) != self.named().next())
     }
 
+    /// The addresses that have named a cluster, or none if they disagree. Their connections are worth
+    /// keeping: an overloaded node lets new ones wait.
+    fn agreeing(&self) -> Vec<&Address> {
+        let agrees = |answer: &Answer| matches!(answer, Answer::Named(_)) && !self.has_dissent();
+        self.answers.iter().filter(|(_, answer)| agrees(answer)).map(|(to, _)| to).collect()
+    }
+
     fn verdict(&self) -> Verdict {
         let is_pending = self.answers.iter().any(|(_, answer)| matches!(answer, Answer::Pending));
         let needed = if self.trusts_one { 1 } else { self.answers.len().div_ceil(2) };
@@ -153,10 +160,15 @@ impl HttpClient {
         let mut survey = Survey::new(&addresses, trusts_one);
         // Boxed, because every request contains this future.
         Box::pin(self.ask_all(&mut survey, limit)).await;
+        let agreeing = survey.agreeing();
         match survey.verdict() {
-            Verdict::Choose(cluster) | Verdict::Grace(cluster) => self.end_survey(Some(cluster)),
+            Verdict::Choose(cluster) | Verdict::Grace(cluster) => {
+                self.selector().begin(&agreeing);
+                self.end_survey(Some(cluster));
+            }
             Verdict::Ask | Verdict::Refuse => {
-                addresses.iter().for_each(|address| self.forget_connections(address));
+                let others = addresses.iter().filter(|address| !agreeing.contains(address));
+                others.for_each(|address| self.forget_connections(address));
                 return Err(survey);
             }
         }

@@ -107,10 +107,17 @@ public final class Client {
     if (!identity.needsSurvey()) {
       return;
     }
+    Survey survey = survey(end);
     try {
-      identity.choose(survey(end).conclude(Clock.now()));
+      String cluster = survey.conclude(Clock.now());
+      turns.begin(servers.stream().map(survey::agrees).toList().indexOf(true));
+      identity.choose(cluster);
     } catch (Failure refusal) {
-      disconnect();
+      for (int i = 0; i < servers.size(); i++) {
+        if (!survey.agrees(servers.get(i))) {
+          endpoints.get(i).disconnect();
+        }
+      }
       throw refusal;
     }
   }

@@ -79,6 +79,15 @@ final class Survey {
     }
   }
 
+  /**
+   * Whether a server has named a cluster, and no other server disagrees. Its connection is then
+   * worth keeping: an overloaded node lets new ones wait.
+   */
+  boolean agrees(Server server) {
+    return answers.get(server).kind == Kind.NAMED
+        && Set.copyOf(namedClusters(answers.values())).size() == 1;
+  }
+
   /** Returns the cluster to choose. Fails after a refusal, and before {@link #endsAt}. */
   String conclude(long now) throws Failure {
     if (verdict != Verdict.REFUSE && now >= endsAt) {

@@ -23,6 +23,11 @@ final class Turns {
     this.count = count;
   }
 
+  synchronized void begin(int server) {
+    heartbeats = server;
+    others = server;
+  }
+
   synchronized int next(String path) {
     return isHeartbeatOrLeave(path) ? heartbeats : others;
   }
