@@ -44,6 +44,9 @@ def cpu_limit(node: Node) -> Iterator[CpuLimit]:
         path.mkdir()
     except OSError as error:
         raise Skipped(f"cannot create a cgroup: {error}") from error
+    # The node gets all of its limit even if the workers keep the machine busy.
+    weight, highest = ("cpu.shares", 262_144) if IS_VERSION_1 else ("cpu.weight", 10_000)
+    (path / weight).write_text(str(highest))
     node.prefix = ["sh", "-c", f'echo $$ > {path}/cgroup.procs && exec "$@"', "sh"]
     try:
         yield CpuLimit(path)

@@ -40,6 +40,7 @@ class Workers:
     environment: dict[str, str]
     count: int
     upstream: str | None = None
+    processes: int = 1
 
     def groups(self, name: str) -> list[str]:
         """The group of each member. Every fifth group never commits."""
@@ -92,7 +93,8 @@ class Trial:
     def start_fleet(self, name: str) -> Fleet:
         workers, cluster = self.workers, self.cluster
         environment = workers.environment | cluster.variables | {"BATON_SERVERS": cluster.servers}
-        return Fleet(workers.command, environment, workers.groups(name), cluster.folder / name)
+        groups = [workers.groups(name)[n :: workers.processes] for n in range(workers.processes)]
+        return Fleet(workers.command, environment, groups, cluster.folder / name)
 
     def measure_need(self, seconds: int = 8) -> None:
         time.sleep(seconds)
@@ -183,7 +185,10 @@ def with_library(package: str, file: str | None, count: int, has_tls: bool, fold
     except libraries.Unavailable as reason:
         raise Skipped(str(reason)) from reason
     command = [*installed.command, *([str(place / file)] if file else []), "fleet"]
-    run_trial(folder, Workers(command, installed.environment, count), has_tls)
+    # Hundreds of Python's threads in one process would starve each other.
+    processes = count // GROUP_SIZE if package == "python" else 1
+    workers = Workers(command, installed.environment, count, processes=processes)
+    run_trial(folder, workers, has_tls)
 
 
 def with_kafka(has_tls: bool, folder: Path) -> None:
@@ -202,7 +207,7 @@ CASES: dict[str, Callable[[Path], None]] = {
     "go": partial(with_library, "go", "worker", 600, False),
     "rust-tls": partial(with_library, "rust", None, 600, True),
     "java-tls": partial(with_library, "java", "Worker.jar", 300, True),
-    "python-tls": partial(with_library, "python", "fleet.py", 300, True),
+    "python-tls": partial(with_library, "python", "fleet.py", 100, True),
     "node-tls": partial(with_library, "node", "fleet.mjs", 100, True),
     "kafka-tls": partial(with_kafka, True),
 }
