@@ -55,10 +55,10 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Waits until the node has CPU time for a read.
     fn admit_read(
         &self,
-        _group: Option<GroupId>,
-    ) -> impl Future<Output = Result<(), BackendError>> + Send {
-        std::future::ready(Ok(()))
-    }
+        group: Option<GroupId>,
+    ) -> impl Future<Output = Result<(), BackendError>> + Send;
+    /// The same for an operator's read, which may wait longer.
+    fn admit_status(&self, path: &str) -> impl Future<Output = Result<(), BackendError>> + Send;
     /// The budget that all reads share.
     fn read_budget(&self) -> ReadBudget;
     /// The estimated size of a read of one group, in bytes.

@@ -99,6 +99,9 @@ impl Backend for Node {
     async fn admit_read(&self, group: Option<GroupId>) -> Result<(), BackendError> {
         Ok(Node::admit_read(self, group).await?)
     }
+    async fn admit_status(&self, path: &str) -> Result<(), BackendError> {
+        Ok(Node::admit_status(self, path).await?)
+    }
     fn read_budget(&self) -> ReadBudget {
         Node::read_budget(self).clone()
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     access::{self, group_in},
-    backend::Backend,
+    backend::{Backend, BackendError},
     error::ApiError,
     handlers::{dashboard, metrics, ops},
     identity::ClusterId,
@@ -140,16 +140,17 @@ async fn around_request<B: Backend>(
     response
 }
 
-/// Probes, metrics and the cluster's status never wait, so that an operator can see an overload. Nor
-/// does a backup, which is audited.
-fn is_deferrable_read(request: &Request) -> bool {
-    let path = request.uri().path();
-    match *request.method() {
-        Method::GET | Method::HEAD => {
-            path.starts_with("/v1/") && !matches!(path, "/v1/cluster" | "/v1/backup")
-        }
-        Method::POST => path.ends_with("/plan"),
-        _ => false,
+/// Waits for the turn of a read. Probes never wait, and the node admits writes by itself.
+async fn admit<B: Backend>(node: &B, method: &Method, path: &str) -> Result<(), BackendError> {
+    let is_read = matches!(*method, Method::GET | Method::HEAD)
+        || (method == Method::POST && path.ends_with("/plan"));
+    match path {
+        _ if !is_read => Ok(()),
+        "/healthz" | "/readyz" => Ok(()),
+        "/metrics" | "/v1/cluster" | "/v1/backup" => node.admit_status(path).await,
+        _ if path.starts_with("/v1/") => node.admit_read(group_in(path)).await,
+        // The dashboard's files share a line.
+        _ => node.admit_status("/").await,
     }
 }
 
@@ -162,10 +163,10 @@ async fn respond<B: Backend>(
 ) -> Result<Response, ApiError> {
     origin::check(&request, authenticator.is_some(), || dashboard::node_addresses(node))?;
     let access::Allowed { audit, permit } = access::authorize(authenticator, &mut request)?;
-    if is_deferrable_read(&request) {
-        node.admit_read(group_in(request.uri().path())).await?;
-    }
     let handler = async {
+        if let Err(refusal) = admit(node, request.method(), request.uri().path()).await {
+            return ApiError::from(refusal).into_response();
+        }
         let ticket = match ticket_header::ticket_of(node, &request) {
             Ok(ticket) => ticket,
             Err(refusal) => return refusal.into_response(),

@@ -14,7 +14,7 @@ OVERLOAD = {
     "title": "The group or the cluster is unavailable",
     "status": 503,
     "code": "UNAVAILABLE",
-    "detail": "the node is shedding load: nothing was changed",
+    "detail": "the node is shedding load",
     "action": "Retry after retry_after_ms.",
     "retriable": True,
     "retry_after_ms": 400,

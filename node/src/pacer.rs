@@ -1,9 +1,9 @@
 //! Paces the work that no lease depends on, so that Raft and heartbeats always find CPU time.
 //!
-//! New connections, joins, commits and reads are admitted in rounds, each with an allowance. A round ends
-//! when its timer has fired and its task has passed through the run queue. If that happens late,
-//! the node is short of CPU time, whether its own threads are busy, a cgroup throttles it or a
-//! neighbor crowds it out. The node then rests, and the next allowance is smaller.
+//! New connections, joins, commits and reads are admitted in rounds, each with an allowance. A
+//! round ends when its timer has fired and its task has passed through the run queue. If that
+//! happens late, the node is short of CPU time, whether its own threads are busy, a cgroup
+//! throttles it or a neighbor crowds it out. The node then rests, and the next allowance is smaller.
 //!
 //! Waiting costs no CPU time, and slows down every client that awaits its responses. A request is
 //! refused only if no turn comes while its client still has time to receive the refusal.
@@ -28,6 +28,8 @@ use tokio::{net::TcpStream, sync::oneshot, time::Instant};
 
 /// The longest wait of a request: a third of the time for which the libraries await a response.
 pub const TURN_WAIT: Duration = Duration::from_millis(500);
+/// The longest wait for the node's status: less than Prometheus's default scrape timeout.
+pub(crate) const STATUS_WAIT: Duration = Duration::from_secs(6);
 /// The longest wait of a new connection. Only closing it can refuse it.
 const CONNECTION_WAIT: Duration = Duration::from_secs(6);
 /// The longest pause that a refused client is asked to make, before jitter.
@@ -47,11 +49,13 @@ pub enum Deferrable {
         offsets: usize,
     },
     Read,
+    /// A read that shows an operator the overload. It does not wait behind the clients' reads.
+    Status,
 }
 
 impl Deferrable {
     /// The names of the kinds, in the order of [`kind`](Self::kind).
-    const KINDS: [&str; 4] = ["connection", "join", "commit", "read"];
+    const KINDS: [&str; 5] = ["connection", "join", "commit", "read", "status"];
 
     fn kind(self) -> usize {
         match self {
@@ -59,13 +63,14 @@ impl Deferrable {
             Deferrable::Join => 1,
             Deferrable::Commit { .. } => 2,
             Deferrable::Read => 3,
+            Deferrable::Status => 4,
         }
     }
 
     /// The approximate CPU time, in commits of one offset. The rounds make up for errors.
     pub(crate) fn cost(self) -> usize {
         match self {
-            Deferrable::Connection { has_tls: true } | Deferrable::Join => 4,
+            Deferrable::Connection { has_tls: true } | Deferrable::Join | Deferrable::Status => 4,
             Deferrable::Connection { has_tls: false } => 2,
             Deferrable::Commit { offsets } => (1 + offsets / 16).min(64),
             Deferrable::Read => 1,

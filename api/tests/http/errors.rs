@@ -210,6 +210,24 @@ async fn only_an_overload_is_marked_as_one() {
     }
 }
 
+#[tokio::test]
+async fn every_read_but_a_probe_needs_a_turn() {
+    let fake = Fake::default();
+    fake.0.lock().unwrap().is_shedding = true;
+    let (at, document) = (start(&fake).await, baton_api::openapi_document());
+    let paths = document["paths"].as_object().unwrap();
+    let reads = paths.iter().filter(|(_, methods)| methods.get("get").is_some());
+    let mut served = Vec::new();
+    for path in reads.map(|(path, _)| path.as_str()).chain(["/", "/assets/a.js"]) {
+        let response = call(at, "GET", &path.replace(['{', '}'], ""), "").await;
+        if response.status != 503 || !response.problem(code::UNAVAILABLE).is_overload() {
+            served.push(path);
+        }
+    }
+    served.sort();
+    assert_eq!(served, ["/healthz", "/readyz"]);
+}
+
 #[test]
 fn every_error_of_the_coordinator_has_a_code() {
     use GroupError as G;

@@ -69,6 +69,8 @@ pub struct Inner {
     /// Delays each response.
     pub delay: Option<Duration>,
     pub not_ready: bool,
+    /// No read gets a turn.
+    pub is_shedding: bool,
     /// Groups that every list and stream names.
     pub shown: &'static [&'static str],
     /// The lag of every group.
@@ -97,6 +99,14 @@ impl Fake {
     }
 }
 impl Backend for Fake {
+    async fn admit_read(&self, _: Option<GroupId>) -> Result<(), BackendError> {
+        let reason = "no turn".into();
+        let refusal = BackendError::Overloaded { reason, leader_http: None, retry_after_ms: 1 };
+        if self.0.lock().unwrap().is_shedding { Err(refusal) } else { Ok(()) }
+    }
+    async fn admit_status(&self, _: &str) -> Result<(), BackendError> {
+        self.admit_read(None).await
+    }
     async fn request(
         &self,
         request: Request,

@@ -139,7 +139,7 @@ async fn work_without_a_turn_is_refused_and_counted() {
     assert!((100..400).contains(&refusal.retry_after_ms));
     assert!(pacer.is_shedding());
     let shed: Vec<_> = pacer.shed().collect();
-    assert_eq!(shed, [("connection", 0), ("join", 0), ("commit", 1), ("read", 0)]);
+    assert_eq!(shed, [("connection", 0), ("join", 0), ("commit", 1), ("read", 0), ("status", 0)]);
 }
 
 #[cfg(target_os = "linux")]

@@ -5,7 +5,7 @@
 
 use crate::{
     errors::RequestError,
-    pacer::{Deferrable, Overloaded, Pacer, TURN_WAIT},
+    pacer::{Deferrable, Overloaded, Pacer, STATUS_WAIT, TURN_WAIT},
     raft_group::RaftGroup,
     replica::client_load::WaitingClient,
     state::inner::{Inner, Node},
@@ -102,7 +102,7 @@ impl Inner {
 }
 
 fn refused(refusal: Overloaded, leader_http: Option<String>) -> RequestError {
-    let reason = "the node is shedding load: nothing was changed".into();
+    let reason = "the node is shedding load".into();
     RequestError::Overloaded { reason, leader_http, retry_after_ms: refusal.retry_after_ms }
 }
 
@@ -122,5 +122,11 @@ impl Node {
                 refused(refusal, raft_group.and_then(|group| self.0.leader_to_move_to(group)))
             })
         })
+    }
+
+    /// Waits for the turn of an operator's read, such as a scrape. Each path has its own line.
+    pub async fn admit_status(&self, path: &str) -> Result<(), RequestError> {
+        let turn = self.0.pacer.admit(Deferrable::Status, &path.into(), STATUS_WAIT).await;
+        turn.map_err(|refusal| refused(refusal, None))
     }
 }
