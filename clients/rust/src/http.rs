@@ -29,7 +29,7 @@ pub use survey::Survey;
 use crate::{credentials::Credentials, error::Error};
 use baton_security::{ClientTls, ClientTlsFiles};
 use bytes::Bytes;
-use failure::{ATTEMPT_TIMEOUT, Attempts, Next};
+use failure::{ATTEMPT_TIMEOUT, Attempts};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use http_body_util::Full;
 use hyper::{client::conn::http1::SendRequest, header::HeaderValue};
@@ -304,9 +304,8 @@ impl HttpClient {
             if attempts.token_retries == 0 && result.as_ref().is_ok_and(|r| r.status == 401) {
                 self.selector().is_rejected = true;
             }
-            match attempts.next(&address, result, is_sent)? {
-                Next::Done(reply) => return Ok(reply),
-                Next::RetryAfter(pause) => tokio::time::sleep(pause).await,
+            if let Some(reply) = attempts.next(&address, result, is_sent).await? {
+                return Ok(reply);
             }
         }
     }

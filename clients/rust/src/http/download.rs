@@ -3,7 +3,7 @@
 use super::{
     HttpClient, Method, Outgoing, Sender,
     exchange::{read_reply, timed_out},
-    failure::{Attempts, Failure, Next},
+    failure::{Attempts, Failure},
     nodes::Address,
 };
 use crate::error::Error;
@@ -66,9 +66,8 @@ impl HttpClient {
                 Err(e) => Err(e),
             };
             self.record_result(&address, &result);
-            match attempts.next(&address, result, true)? {
-                Next::RetryAfter(pause) => tokio::time::sleep(pause).await,
-                Next::Done(reply) => return Err(Error::Refused(Box::new(reply.problem()))),
+            if let Some(reply) = attempts.next(&address, result, true).await? {
+                return Err(Error::Refused(Box::new(reply.problem())));
             }
         }
     }

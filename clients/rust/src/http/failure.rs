@@ -21,6 +21,9 @@ pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_500);
 const UNAVAILABLE_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The longest pause that an overloaded node can ask for.
 const OVERLOAD_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// An overloaded node can take this long to respond. A shorter attempt would time out, and lose its
+/// connection.
+const OVERLOAD_ATTEMPT_MIN: Duration = Duration::from_millis(750);
 /// The longest usual pause. It doubles after each timeout or overload in a row, up to the limit.
 const PAUSE: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
@@ -177,12 +180,6 @@ fn text(headers: &HeaderMap, name: hyper::header::HeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
 }
 
-/// What follows an attempt.
-pub(super) enum Next {
-    Done(Reply),
-    RetryAfter(Duration),
-}
-
 /// The attempts of one call.
 pub(super) struct Attempts {
     end: Nanos,
@@ -226,20 +223,20 @@ impl Attempts {
         Duration::from_nanos(self.end.saturating_sub(clock::now()))
     }
 
-    /// Decides what follows the result of an attempt. `is_sent` is false if the attempt has ended
-    /// with the request for its ticket, which changes nothing.
-    pub fn next(
+    /// Returns the result of the call, or None once the next attempt is due. `is_sent` is false if
+    /// the attempt has ended with the request for its ticket, which changes nothing.
+    pub async fn next(
         &mut self,
         address: &Address,
         result: Result<Reply, Failure>,
         is_sent: bool,
-    ) -> Result<Next, Error> {
-        let is_strained =
-            result.as_ref().map_or_else(|f| f.silent_host.is_some(), Reply::is_overload);
+    ) -> Result<Option<Reply>, Error> {
+        let is_overload = result.as_ref().is_ok_and(Reply::is_overload);
+        let is_strained = is_overload || result.as_ref().is_err_and(|f| f.silent_host.is_some());
         let (error, asked) = match result {
-            Ok(reply) if reply.is_success() => return Ok(Next::Done(reply)),
+            Ok(reply) if reply.is_success() => return Ok(Some(reply)),
             Ok(reply) if self.has_deleted(&reply) => {
-                return Ok(Next::Done(Reply { status: 204, body: Bytes::new(), ..reply }));
+                return Ok(Some(Reply { status: 204, body: Bytes::new(), ..reply }));
             }
             Ok(reply) => self.refused(reply, is_sent)?,
             Err(f) if is_sent && f.is_uncertain && !self.can_repeat => {
@@ -261,7 +258,17 @@ impl Attempts {
             }
         };
         let pause = self.next_pause(is_strained).max(asked.unwrap_or_default());
-        if pause >= self.time_left() { Err(error) } else { Ok(Next::RetryAfter(pause)) }
+        let left = self.time_left();
+        if is_overload && pause + OVERLOAD_ATTEMPT_MIN >= left {
+            // Pause anyway: the caller's next call would be a retry.
+            tokio::time::sleep(pause.min(left)).await;
+            return Err(error);
+        }
+        if pause >= left {
+            return Err(error);
+        }
+        tokio::time::sleep(pause).await;
+        Ok(None)
     }
 
     /// `is_strained`: the attempt has timed out, or an overloaded node has refused it.

@@ -2,7 +2,7 @@
 
 use super::{
     HttpClient, Method, Outgoing, Reply,
-    failure::{ATTEMPT_TIMEOUT, Attempts, Next},
+    failure::{ATTEMPT_TIMEOUT, Attempts},
     nodes::Address,
 };
 use crate::error::Error;
@@ -57,10 +57,8 @@ impl HttpClient {
                 freshness = current;
             }
             self.record_result(&address, &result);
-            match attempts.next(&address, result, true) {
-                Ok(Next::RetryAfter(pause)) => tokio::time::sleep(pause).await,
-                Ok(Next::Done(reply)) => return (Ok(reply), freshness),
-                Err(error) => return (Err(error), freshness),
+            if let Some(result) = attempts.next(&address, result, true).await.transpose() {
+                return (result, freshness);
             }
         }
     }

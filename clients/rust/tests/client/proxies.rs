@@ -123,6 +123,20 @@ async fn a_named_address_that_leads_elsewhere_gets_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_without_time_for_a_retry_still_waits_as_an_overloaded_node_has_asked() {
+    let refusal = r#"{"type":"","title":"","status":503,"code":"UNAVAILABLE","detail":"",
+        "action":"","retriable":true,"retry_after_ms":5000,"limit":"load"}"#;
+    let overloaded = serve_raw(|r| {
+        Some(if r.path == "/healthz" { http(200, "", "ok\n") } else { http(503, "", refusal) })
+    })
+    .await;
+    let (http, began) = (client([overloaded]), std::time::Instant::now());
+    let result = http.call(Method::GET, "/v1/topics", None, Duration::from_secs(2)).await;
+    assert!(matches!(&result, Err(Error::Refused(p)) if p.is_overload()), "{result:?}");
+    assert!(began.elapsed() >= Duration::from_millis(1_900), "{:?}", began.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_given_address_that_fails_is_not_followed_again_soon() {
     let (log, asked) = (Log::default(), Log::default());
     let a = asked.clone();
