@@ -78,3 +78,16 @@ def test_a_starting_worker_joins_on_the_connection_that_has_answered_its_surveys
         process.wait_for("error")
     assert len({*probes, joins[0]}) == 1
     assert not a.heartbeats
+
+
+def test_a_starting_worker_waits_longer_for_addresses_that_have_timed_out(server, worker, name):
+    server.set_keys(name, ["acme"])
+
+    def delay(request):
+        if request.path == "/healthz":
+            time.sleep(3.5)
+
+    with Ingress(server.address) as a, Ingress(server.address) as b:
+        a.intercept = b.intercept = delay
+        worker("offsets", TOPIC="", BATON_SERVERS=f"{a.url},{b.url}").wait_for("error")
+        assert a.heartbeats or b.heartbeats

@@ -31,7 +31,7 @@ pub const TURN_WAIT: Duration = Duration::from_millis(500);
 /// The longest wait for the node's status: less than Prometheus's default scrape timeout.
 pub(crate) const STATUS_WAIT: Duration = Duration::from_secs(6);
 /// The longest wait of a new connection. Only closing it can refuse it.
-const CONNECTION_WAIT: Duration = Duration::from_secs(6);
+const CONNECTION_WAIT: Duration = Duration::from_secs(12);
 /// The longest pause that a refused client is asked to make, before jitter.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 /// A node reports that it sheds load for this long after its last refusal.

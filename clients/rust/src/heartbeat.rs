@@ -21,7 +21,8 @@ pub(crate) async fn send(
     let Ok(body) = serde_json::to_vec(&heartbeat.body) else {
         return HeartbeatOutcome::NoAnswer;
     };
-    let request = Outgoing::new(Method::POST, &path, Some(body));
+    let request = Outgoing::new(Method::POST, &path, Some(body))
+        .connecting_for(Duration::from_millis(heartbeat.timeout_ms));
     let limit = Duration::from_millis(heartbeat.timeout_ms.saturating_add(heartbeat.body.wait_ms));
     if let Err(survey) = http.choose_cluster().await {
         let text = survey.to_string();

@@ -16,6 +16,11 @@ const BODY_MAX = 64 << 20;
 const HEDGE_FRACTION = 4;
 /** How long each server has to name its cluster. */
 const SURVEY_MS = 3_000;
+/**
+ * The same after a survey that has only timed out. An overloaded node lets a new connection
+ * wait this long, and reconnecting would add to its load.
+ */
+const PATIENT_SURVEY_MS = 12_000;
 /** How long a server that has failed is not followed as the leader. */
 const AVOID_MS = 10_000;
 /** One address can lead to several nodes, so a rejected token gets at least this many attempts. */
@@ -148,6 +153,7 @@ export class Client {
   readonly #turns: Turns;
   /** All attempts of a request were rejected, and none has succeeded since. */
   #isRejected = false;
+  #surveyMs = SURVEY_MS;
   /** Why the token file could not be read the last time. */
   tokenProblem: string | undefined;
 
@@ -272,7 +278,7 @@ export class Client {
   async #survey({ end = Infinity, signal }: RequestOptions): Promise<Answer | undefined> {
     const servers = new Map(this.#servers.map((server) => [addressOf(server), server]));
     const survey = new Survey(servers.keys());
-    const limit = performance.now() + SURVEY_MS;
+    const limit = performance.now() + this.#surveyMs;
     const probes = new AbortController();
     let wake: () => void = () => undefined;
     const cancel = (): void => {
@@ -310,6 +316,7 @@ export class Client {
     }
     this.#readCa();
     for (const index of this.#servers.keys()) if (!agrees[index]) this.#disconnect(index);
+    this.#surveyMs = survey.hasOnlyTimedOut() ? PATIENT_SURVEY_MS : SURVEY_MS;
     return noAnswer(survey.describeRefusal());
   }
 

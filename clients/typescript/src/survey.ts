@@ -54,6 +54,13 @@ export class Survey {
     return this.#findings.get(address)?.kind === 'named' && clusters.size === 1;
   }
 
+  /** Whether every address has named a cluster or timed out. */
+  hasOnlyTimedOut(): boolean {
+    return [...this.#findings.values()].every(
+      (found) => found.kind === 'named' || (found.kind === 'failed' && found.reason === 'timed out'),
+    );
+  }
+
   describeRefusal(): string {
     const lines = [...this.#findings].map(([address, found]) => `${address} ${describe(found)}`);
     return (

@@ -98,6 +98,8 @@ type Client struct {
 	settings  Settings
 	endpoints map[Server]*endpoint
 	turns     turns
+	// isSurveyPatient is set if the last survey has only timed out.
+	isSurveyPatient atomic.Bool
 	// isRejected: all attempts of a request were rejected, and none has succeeded since.
 	isRejected atomic.Bool
 

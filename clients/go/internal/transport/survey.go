@@ -14,6 +14,9 @@ import (
 const (
 	// surveyTimeout is how long each server has to name its cluster.
 	surveyTimeout = 3 * time.Second
+	// patientSurveyTimeout follows a survey that has only timed out. An overloaded node lets a new
+	// connection wait this long, and reconnecting would add to its load.
+	patientSurveyTimeout = 12 * time.Second
 	// gracePeriod is how long pending servers get to dissent, or to complete a refusal's message.
 	gracePeriod = 500 * time.Millisecond
 )
@@ -27,6 +30,11 @@ type finding struct {
 }
 
 func (f finding) isPending() bool { return !f.isDone }
+
+// isUnusable reports whether the server has failed other than by timing out, or names no cluster.
+func (f finding) isUnusable() bool {
+	return f.cluster == "" && !errors.Is(f.err, context.DeadlineExceeded)
+}
 
 func (f finding) String() string {
 	var network *net.OpError
@@ -95,6 +103,7 @@ func (c *Client) chooseCluster(ctx context.Context) error {
 		c.adopt(cluster)
 		return nil
 	}
+	c.isSurveyPatient.Store(!slices.ContainsFunc(findings, finding.isUnusable))
 	var lines []string
 	for n, server := range c.servers {
 		lines = append(lines, fmt.Sprint(server, " ", findings[n]))
@@ -123,7 +132,11 @@ func (c *Client) agreeing(findings []finding) (servers []Server) {
 
 // survey asks all servers for their cluster at the same time. It has an error if ctx ends first.
 func (c *Client) survey(ctx context.Context) ([]finding, error) {
-	probes, cancel := context.WithTimeout(context.WithoutCancel(ctx), surveyTimeout)
+	timeout := surveyTimeout
+	if c.isSurveyPatient.Load() {
+		timeout = patientSurveyTimeout
+	}
+	probes, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	type arrival struct {
 		index   int

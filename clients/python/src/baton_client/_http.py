@@ -32,6 +32,9 @@ LINE_MAX = 64 << 10
 HEDGE_FRACTION = 4
 # How long each server has to name its cluster.
 SURVEY_SECONDS = 3.0
+# The same after a survey that has only timed out. An overloaded node lets a new connection
+# wait this long, and reconnecting would add to its load.
+PATIENT_SURVEY_SECONDS = 12.0
 # How long a server that has failed is not followed as the leader.
 AVOID_SECONDS = 10.0
 # One address can lead to several nodes, so a rejected token gets at least this many attempts.
@@ -73,6 +76,7 @@ class Client:
         self._order = ServerOrder(len(self._servers))
         # All attempts of a request were rejected, and none has succeeded since.
         self._is_rejected = False
+        self._is_survey_patient = False
         self._avoided_until = dict.fromkeys(self._servers, 0)
         self._kept: dict[Server, list[Connection]] = {server: [] for server in self._servers}
         self._sockets: WeakSet[Socket] = WeakSet()
@@ -135,11 +139,12 @@ class Client:
         if not self.identity.needs_survey():
             return
         survey = Survey(self.identity.servers)
+        seconds = PATIENT_SURVEY_SECONDS if self._is_survey_patient else SURVEY_SECONDS
 
         async def ask(server: Server) -> None:
             try:
                 attempt = partial(self._ask_for_cluster, server)
-                answer = await first_success([attempt], 0, _clock.after(SURVEY_SECONDS))
+                answer = await first_success([attempt], 0, _clock.after(seconds))
             except OSError as error:
                 answer = Answer("failed", str(error))
             survey.record(server, answer, _clock.now())
@@ -160,6 +165,7 @@ class Client:
         except NoAnswer:
             for server in set(self.identity.servers).difference(agreeing):
                 self._disconnect(server)
+            self._is_survey_patient = survey.has_only_timed_out()
             raise
         self._order.begin(self._servers.index(agreeing[0]))
 

@@ -65,6 +65,10 @@ class Survey:
         named = {s: answer.text for s, answer in self._answers.items() if answer.kind == "named"}
         return list(named) if len(set(named.values())) == 1 else []
 
+    def has_only_timed_out(self) -> bool:
+        """Whether every server has named a cluster or timed out."""
+        return all(a.kind == "named" or a.text == "timed out" for a in self._answers.values())
+
     def conclude(self, now: int) -> str:
         """The cluster to choose. Raises `NoCluster` after a refusal, and before `ends_at`."""
         if self._verdict != "refuse" and now >= self.ends_at:

@@ -1,10 +1,6 @@
 //! Opens connections to nodes.
 
-use super::{
-    HttpClient, Sender,
-    failure::{ATTEMPT_TIMEOUT, Failure},
-    nodes::Address,
-};
+use super::{HttpClient, Sender, failure::Failure, nodes::Address};
 use crate::error::Error;
 use baton_security::{BoxStream, Patience};
 use hyper::client::conn::http1::handshake;
@@ -15,17 +11,25 @@ use std::{io, time::Duration};
 const PATIENCE: Patience = Patience { lookup: Duration::ZERO, address: Duration::from_millis(250) };
 
 /// Opens a connection. If the certificate is rejected, the CA may have been replaced.
-pub(super) async fn connect(http: &HttpClient, address: &Address) -> Result<Sender, Failure> {
-    match (connect_once(http, address).await, http.tls_of(address)) {
+pub(super) async fn connect(
+    http: &HttpClient,
+    address: &Address,
+    limit: Duration,
+) -> Result<Sender, Failure> {
+    match (connect_once(http, address, limit).await, http.tls_of(address)) {
         (Err(failure), Some(tls)) if failure.is_lasting => {
             tls.reload();
-            connect_once(http, address).await
+            connect_once(http, address, limit).await
         }
         (result, _) => result,
     }
 }
 
-async fn connect_once(http: &HttpClient, address: &Address) -> Result<Sender, Failure> {
+async fn connect_once(
+    http: &HttpClient,
+    address: &Address,
+    limit: Duration,
+) -> Result<Sender, Failure> {
     let not_sent = |e: io::Error| Failure::not_sent(address, e);
     let open = async {
         let stream = http.resolver.connect(&address.host, PATIENCE).await.map_err(not_sent)?;
@@ -55,8 +59,9 @@ async fn connect_once(http: &HttpClient, address: &Address) -> Result<Sender, Fa
         });
         Ok(sender)
     };
-    tokio::time::timeout(ATTEMPT_TIMEOUT, open).await.unwrap_or_else(|_| {
-        let e = format!("no connection in {} ms", ATTEMPT_TIMEOUT.as_millis());
-        Err(not_sent(http.resolver.explain(&address.host, io::Error::other(e))))
+    tokio::time::timeout(limit, open).await.unwrap_or_else(|_| {
+        let e = format!("no connection in {} ms", limit.as_millis());
+        let failure = not_sent(http.resolver.explain(&address.host, io::Error::other(e)));
+        Err(Failure { silent_host: Some(address.host.clone()), ..failure })
     })
 }

@@ -1,7 +1,10 @@
 //! One request and its response on one connection.
 
 use super::{
-    HttpClient, Method, Reply, Sender, connect::connect, failure::Failure, nodes::Address,
+    HttpClient, Method, Reply, Sender,
+    connect::connect,
+    failure::{ATTEMPT_TIMEOUT, Failure},
+    nodes::Address,
 };
 use crate::error::Error;
 use bytes::Bytes;
@@ -29,11 +32,24 @@ pub(crate) struct Outgoing {
     pub path: String,
     pub body: Option<Bytes>,
     pub ticket: Option<String>,
+    /// The time limit for opening a connection, including its TLS handshake.
+    pub connect_timeout: Duration,
 }
 
 impl Outgoing {
     pub fn new(method: Method, path: &str, body: Option<Vec<u8>>) -> Outgoing {
-        Outgoing { method, path: path.into(), body: body.map(Bytes::from), ticket: None }
+        Outgoing {
+            method,
+            path: path.into(),
+            body: body.map(Bytes::from),
+            ticket: None,
+            connect_timeout: ATTEMPT_TIMEOUT,
+        }
+    }
+
+    /// Waits at least this long for a new connection.
+    pub fn connecting_for(self, limit: Duration) -> Outgoing {
+        Outgoing { connect_timeout: self.connect_timeout.max(limit), ..self }
     }
 }
 
@@ -146,7 +162,7 @@ impl HttpClient {
         loop {
             let (mut sender, was_idle) = match idle.take() {
                 Some(sender) => (sender, true),
-                None => (connect(self, address).await?, false),
+                None => (connect(self, address, request.connect_timeout).await?, false),
             };
             is_sent.store(true, Relaxed);
             let mut error = match sender.try_send_request(message).await {

@@ -15,7 +15,7 @@ use hyper::{
 };
 use std::{collections::BTreeSet, fmt::Display, time::Duration};
 
-/// Time limit of one attempt at a request that can be repeated, and of every new connection.
+/// Time limit of one attempt at a request that can be repeated, and usually of a new connection.
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The longest pause after a 503. The next attempt may reach another node.
 const UNAVAILABLE_PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -32,6 +32,8 @@ pub(super) struct Identity {
     /// Only [`HttpClient::follow_majority`] moves the client to another cluster.
     stays: bool,
     needs_survey: bool,
+    /// The last survey has only timed out.
+    pub has_slow_addresses: bool,
     /// One address that names a cluster is enough for the survey.
     trusts_one: bool,
     /// The addresses that have named another cluster since this one last served a request.

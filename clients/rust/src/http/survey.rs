@@ -12,6 +12,9 @@ use tokio::time::{sleep, timeout};
 
 /// How long an address has to respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// The same after a survey that has only timed out. An overloaded node lets a new connection
+/// wait this long, and reconnecting would add to its load.
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long slow addresses have to dissent once enough others agree.
 const GRACE: Duration = Duration::from_millis(500);
 /// The pause between two surveys of one call.
@@ -72,6 +75,15 @@ impl Survey {
     fn agreeing(&self) -> Vec<&Address> {
         let agrees = |answer: &Answer| matches!(answer, Answer::Named(_)) && !self.has_dissent();
         self.answers.iter().filter(|(_, answer)| agrees(answer)).map(|(to, _)| to).collect()
+    }
+
+    /// Whether every address has named a cluster or timed out.
+    fn has_only_timed_out(&self) -> bool {
+        self.answers.iter().all(|(_, answer)| match answer {
+            Answer::Named(_) | Answer::Pending => true,
+            Answer::Failed(failure) => failure.silent_host.is_some(),
+            Answer::Unnamed => false,
+        })
     }
 
     fn verdict(&self) -> Verdict {
@@ -138,14 +150,18 @@ impl HttpClient {
     /// Asks all addresses for their cluster, unless the client has chosen one or has only one
     /// address. After a failure, nothing else may be sent.
     pub async fn choose_cluster(&self) -> Result<(), Survey> {
-        self.choose_cluster_once(TIMEOUT).await
+        self.choose_cluster_once(self.survey_timeout()).await
+    }
+
+    fn survey_timeout(&self) -> Duration {
+        if self.identity().has_slow_addresses { PATIENT_TIMEOUT } else { TIMEOUT }
     }
 
     /// Repeats the survey until it succeeds. Returns what is left of `limit`.
     pub(super) async fn wait_for_cluster(&self, limit: Duration) -> Result<Duration, Error> {
         let end = clock::now().saturating_add(clock::nanos(limit));
         let left = || Duration::from_nanos(end.saturating_sub(clock::now()));
-        while let Err(survey) = self.choose_cluster_once(left().min(TIMEOUT)).await {
+        while let Err(survey) = self.choose_cluster_once(left().min(self.survey_timeout())).await {
             // The last survey needs some time too, or its result would say nothing.
             if survey.is_lasting() || left() < GRACE {
                 return Err(survey.into());
@@ -169,6 +185,7 @@ impl HttpClient {
             Verdict::Ask | Verdict::Refuse => {
                 let others = addresses.iter().filter(|address| !agreeing.contains(address));
                 others.for_each(|address| self.forget_connections(address));
+                self.identity().has_slow_addresses = survey.has_only_timed_out();
                 return Err(survey);
             }
         }
@@ -197,8 +214,8 @@ impl HttpClient {
     async fn ask(&self, address: Address, limit: Duration) -> Answer {
         // A client without a cluster takes that of the first response.
         let blank = HttpClient { token: None, identity: Arc::default(), ..self.clone() };
-        let result =
-            blank.send(&address, &Outgoing::new(Method::GET, "/healthz", None), limit).await;
+        let probe = Outgoing::new(Method::GET, "/healthz", None).connecting_for(limit);
+        let result = blank.send(&address, &probe, limit).await;
         let named = blank.identity().cluster;
         named.map_or_else(|| result.map_or_else(Answer::Failed, |_| Answer::Unnamed), Answer::Named)
     }

@@ -32,6 +32,11 @@ public final class Client {
   private static final int HEDGE_FRACTION = 4;
   /** How long each server has to name its cluster. */
   private static final long SURVEY_TIMEOUT = MILLISECONDS.toNanos(3_000);
+  /**
+   * The same after a survey that has only timed out. An overloaded node lets a new connection
+   * wait this long, and reconnecting would add to its load.
+   */
+  private static final long PATIENT_SURVEY_TIMEOUT = MILLISECONDS.toNanos(12_000);
   private static final String CLUSTER = "X-Baton-Cluster";
   /** One address can lead to several nodes, so a rejected token gets at least so many attempts. */
   private static final int TOKEN_ATTEMPTS = 8;
@@ -65,6 +70,7 @@ public final class Client {
   private final Turns turns;
   /** All attempts of a request were rejected, and none has succeeded since. */
   private volatile boolean isRejected;
+  private volatile long surveyTimeout = SURVEY_TIMEOUT;
 
   /** {@code cluster} is empty unless it is pinned. {@code warn} must not block. */
   public Client(
@@ -118,6 +124,7 @@ public final class Client {
           endpoints.get(i).disconnect();
         }
       }
+      surveyTimeout = survey.hasOnlyTimedOut() ? PATIENT_SURVEY_TIMEOUT : SURVEY_TIMEOUT;
       throw refusal;
     }
   }
@@ -295,7 +302,7 @@ public final class Client {
     Survey survey = new Survey(servers);
     var answers = new ExecutorCompletionService<Survey.Answer>(Threads.IO);
     Map<Future<Survey.Answer>, Server> asked = new HashMap<>();
-    long limit = Clock.now() + SURVEY_TIMEOUT;
+    long limit = Clock.now() + surveyTimeout;
     try {
       for (int i = 0; i < servers.size(); i++) {
         Endpoint endpoint = endpoints.get(i);

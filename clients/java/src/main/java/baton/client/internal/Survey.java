@@ -25,6 +25,7 @@ final class Survey {
   /** {@code text} is the cluster's id, or the reason of the failure. */
   record Answer(Kind kind, String text) {
     static final Answer PENDING = new Answer(Kind.PENDING, "timed out");
+    static final Answer TIMED_OUT = new Answer(Kind.FAILED, "timed out");
 
     String describe() {
       return switch (kind) {
@@ -74,7 +75,7 @@ final class Survey {
   void timeOut(long now) {
     for (Server server : List.copyOf(answers.keySet())) {
       if (answers.get(server).kind == Kind.PENDING) {
-        record(server, new Answer(Kind.FAILED, "timed out"), now);
+        record(server, Answer.TIMED_OUT, now);
       }
     }
   }
@@ -86,6 +87,12 @@ final class Survey {
   boolean agrees(Server server) {
     return answers.get(server).kind == Kind.NAMED
         && Set.copyOf(namedClusters(answers.values())).size() == 1;
+  }
+
+  /** Whether every server has named a cluster or timed out. */
+  boolean hasOnlyTimedOut() {
+    return answers.values().stream()
+        .allMatch(answer -> answer.kind == Kind.NAMED || answer.equals(Answer.TIMED_OUT));
   }
 
   /** Returns the cluster to choose. Fails after a refusal, and before {@link #endsAt}. */
