@@ -57,7 +57,8 @@ export class Survey {
   /** Whether every address has named a cluster or timed out. */
   hasOnlyTimedOut(): boolean {
     return [...this.#findings.values()].every(
-      (found) => found.kind === 'named' || (found.kind === 'failed' && found.reason === 'timed out'),
+      (found) =>
+        found.kind === 'named' || (found.kind === 'failed' && found.reason === 'timed out'),
     );
   }
 
