@@ -143,6 +143,23 @@ tests:
           - {labels: '{alertname="BatonPartitionsFailing", group="flaps"}', value: 1}
       - {expr: 'ALERTS{group!=""}', eval_time: 6m, exp_samples: []}
 
+  - name: failures are critical from a tenth of a group's keys on
+    interval: 15s
+    input_series:
+      - {series: 'baton_group_keys{group="devices"}', values: 600x60}
+      - {series: 'baton_group_failing_partitions{group="devices"}', values: 6x60}
+      - {series: 'baton_group_stalled_seconds{group="devices"}', values: 15+15x60}
+      - {series: 'baton_group_keys{group="outage"}', values: 600x60}
+      - {series: 'baton_group_failing_partitions{group="outage"}', values: 60x60}
+      - {series: 'baton_group_keys{group="small"}', values: 10x60}
+      - {series: 'baton_group_failing_partitions{group="small"}', values: 1x60}
+    promql_expr_test:
+      - expr: count by (group) (max_over_time(ALERTS{alertname="BatonPartitionsFailing"}[10m]))
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{group="outage"}', value: 1}
+          - {labels: '{group="small"}', value: 1}
+
   - name: a healthy cluster hides neither a crash loop nor targets that have vanished
     interval: 15s
     input_series:

@@ -152,11 +152,15 @@ groups:
           runbook_url: "docs/operations/runbook.md#batonunnamedgroupsunowned"
       - alert: BatonPartitionsFailing
         # Any failures for two minutes, or stalls that need attention for two minutes out of four.
+        # If less than a tenth of a group's keys is affected, BatonGroupNeedsAttention warns instead.
         expr: >-
           max by (cluster, namespace, group) (max_over_time(baton_group_failing_partitions[1m])
           or (baton_group_loading_partitions and baton_group_stalled_seconds)) > 0
           and (count_over_time((max by (cluster, namespace, group) (baton_group_failing_partitions) > 0)[2m:5s]) >= 24
           or count_over_time((max by (cluster, namespace, group) (baton_group_stalled_seconds))[4m:5s]) >= 24)
+          unless 10 * max by (cluster, namespace, group) (max_over_time(baton_group_failing_partitions[1m])
+          or (baton_group_loading_partitions and baton_group_stalled_seconds))
+          < max by (cluster, namespace, group) (max_over_time(baton_group_keys[1m]))
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions in group {{ $labels.group }} are failing or do not finish loading"

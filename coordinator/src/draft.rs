@@ -13,6 +13,7 @@ use crate::{
     timer::{Timer, Timing},
     types::{
         config::Limits,
+        encoding::FeatureLevel,
         history::{MOVED_MAX, partly_listed},
         history_kind::HistoryKind,
         ids::*,
@@ -117,6 +118,10 @@ impl<'a> Draft<'a> {
     /// decided that depends on metadata (`safety.md` 23).
     pub fn image_is_behind(&self) -> bool {
         self.group().is_some_and(|g| self.context.metadata.revision < g.metadata_revision)
+    }
+    /// Whether records may use what this feature level has added.
+    pub fn has_level(&self, level: FeatureLevel) -> bool {
+        self.context.metadata.feature_level >= level
     }
     /// The drafted group.
     pub fn group(&self) -> Option<&Group> {

@@ -15,6 +15,7 @@
 
 mod checkup;
 mod crashes;
+mod standing;
 mod starts;
 mod times;
 
@@ -72,6 +73,8 @@ pub struct Stall {
     pub since: Millis,
     /// Whether the partition has failed on several members, without a recovery in between.
     pub is_widespread: bool,
+    /// Whether the partition was already failing under an earlier grant.
+    predates_grant: bool,
     evidence: Evidence,
     /// The token of the stalled grant. `None` after a give-up, because that member will not report
     /// the recovery.
@@ -229,18 +232,44 @@ impl Health {
             }
         }
         let mut has_stalled = false;
+        let mut new_failures = Vec::new();
         for (p, (grant, error, token)) in named {
             has_stalled |= self.stalls.get(&p).is_none_or(|x| x.token != token);
             let stall = Stall { token, ..Stall::new(&heartbeat.member, error, now) };
-            self.note_stall(group, p, grant, stall, wall_ms);
+            if self.note_stall(group, p.clone(), grant, stall, wall_ms) {
+                new_failures.push((p, grant));
+            }
         }
-        let working =
-            member.assigned.iter().filter(|(p, x)| is_known(x) && !self.stalls.contains_key(p));
-        self.starts.note_working(&heartbeat.member, working, now, wall_ms);
+        self.note_starts(group, heartbeat, &new_failures, now, wall_ms);
         has_stalled
     }
 
-    /// Merges a report into the partition's existing stall, if there is one.
+    /// Notes what the member's new failures and its working partitions say about starts.
+    fn note_starts(
+        &mut self,
+        group: &Group,
+        heartbeat: &Heartbeat,
+        new_failures: &[(Partition, &Grant)],
+        now: Millis,
+        wall_ms: u64,
+    ) {
+        let member = &group.members[&heartbeat.member];
+        if !new_failures.is_empty() {
+            let standing = self.standing(group, member);
+            for (p, grant) in new_failures {
+                if !standing.excuses(grant, self.stalls.get(p), wall_ms) {
+                    self.starts.note_failure(grant, wall_ms);
+                }
+            }
+        }
+        let working = member.assigned.iter().filter(|(p, grant)| {
+            grant.granted_at <= heartbeat.assignment_revision && !self.stalls.contains_key(p)
+        });
+        self.starts.note_working(&heartbeat.member, working, now, wall_ms);
+    }
+
+    /// Merges a report into the partition's existing stall, if there is one. Returns whether it may
+    /// indicate that handlers cannot start.
     ///
     /// For example, a key has been failing on A for 10 s and now fails on B. The stall keeps its
     /// start time and becomes widespread. If B only reports that it is loading, A's error remains.
@@ -251,9 +280,12 @@ impl Health {
         grant: &Grant,
         mut new: Stall,
         wall_ms: u64,
-    ) {
+    ) -> bool {
         let age_ms = age_ms(grant.granted_at, wall_ms).unwrap_or(GIVEN_UP_MS);
         new.recovery_ms = self.recovery_ms(group, &partition, &new, age_ms);
+        new.predates_grant = self.stalls.get(&partition).is_some_and(|old| {
+            old.error.is_some() && (old.predates_grant || old.token != Some(grant.token))
+        });
         // A partition that has already failed on two members is probably broken itself, so its
         // further failures do not indicate that other handlers cannot start.
         let mut is_news = new.error.is_some();
@@ -261,7 +293,7 @@ impl Health {
             // A failing partition has not recovered while its next owner loads it.
             Some(old) if old.error.is_some() && new.error.is_none() => {
                 old.seen_at = new.seen_at;
-                return;
+                return false;
             }
             Some(old) if matches!(old.evidence, Evidence::Inherited | Evidence::Pardoned) => {
                 new.since = old.since
@@ -275,10 +307,8 @@ impl Health {
             }
             _ => {}
         }
-        if is_news {
-            self.starts.note_failure(grant, wall_ms);
-        }
         self.stalls.insert(partition, new);
+        is_news
     }
 
     /// How long the next owner must run the partition without an error before it has recovered.
@@ -378,6 +408,7 @@ impl Stall {
             error,
             since: now,
             is_widespread: false,
+            predates_grant: false,
             evidence: Evidence::Reported,
             token: None,
             moved_at: now,

@@ -1,10 +1,11 @@
 //! Decides from a group's [`Health`] whether a partition, a member or an outage is to blame.
 //!
 //! - If the key `acme` fails on A and then on B, the key is to blame. Both members stay trusted.
-//! - If A gives up keys that then work on B, A is to blame. It is in [`Doubt`] for a while.
+//! - If A gives up keys that then work on B, A is to blame. It is in [`Doubt`] for a while, unless
+//!   nearly all its other keys work.
 //! - If most keys fail on all members at once, there is an outage, and moving keys would not help.
 
-use super::{DOUBT_MS, Evidence, Health, Stall, TOGETHER_MS};
+use super::{DOUBT_MS, Evidence, Health, Stall, TOGETHER_MS, standing::are_few};
 use crate::types::{
     ids::*, shared::Shared, state::*, statements::GIVEN_UP_MS, upcoming::Readiness,
 };
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Why a member is not trusted with more partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
-    /// The member has given up one partition, which may be that partition's fault.
+    /// The member has given up one partition, or a few of many, which may be their own fault.
     Failed,
     /// The member has given up several partitions that fail nowhere else, or it has failed and has
     /// no working partition.
@@ -73,7 +74,8 @@ impl Checkup {
         let has_failed = |(id, m): &(&MemberId, &Shared<Member>)| {
             let has = |state| m.upcoming.iter().any(|(_, x, _)| x.state == state);
             let is_postponed = has(Readiness::Failed) || self.health.postponed.contains_key(id);
-            let has_given_up = m.statements().is_some_and(|s| !s.given_up.is_empty());
+            let has_given_up =
+                m.statements().is_some_and(|s| s.given_up.values().any(|x| !x.is_excused));
             let fails_alone = !working.is_empty() && (has_given_up || failures.contains_key(id));
             fails_alone || is_postponed && !has(Readiness::Prepared)
         };
@@ -154,7 +156,8 @@ impl Checkup {
     ///   is `Failed` for a minute. After giving up four keys, it is `Broken` for four minutes.
     /// - After two recent crashes, a new member is on `Probation` until its heartbeats span 5 s.
     ///
-    /// A partition that has failed on two members counts against neither.
+    /// A partition that has failed on two members counts against neither, and an excused give-up
+    /// does not count at all.
     fn doubts(&self, group: &Group) -> BTreeMap<MemberId, Doubt> {
         let health = &self.health;
         let works = |m: &Member| health.works(group, m);
@@ -177,7 +180,8 @@ impl Checkup {
             stated.given_up.keys().for_each(|p| *witnesses.entry(p).or_default() += 1);
         }
         for (id, stated, works) in stated() {
-            let counted = stated.given_up.iter().filter(|(p, _)| {
+            let unexcused = stated.given_up.iter().filter(|(_, x)| !x.is_excused);
+            let counted = unexcused.filter(|(p, _)| {
                 let fails_elsewhere = witnesses.get(p).is_some_and(|n| *n > usize::from(works))
                     || health.stall(group, p).is_some_and(|stall| stall.is_widespread);
                 group.is_assignable(p) && !group.targets(id, p) && !fails_elsewhere
@@ -186,8 +190,9 @@ impl Checkup {
             let doubt_ms = (DOUBT_MS * ends.len() as u64).min(GIVEN_UP_MS);
             ends.retain(|until_ms| self.time_ms + GIVEN_UP_MS < until_ms + doubt_ms);
             if !ends.is_empty() {
-                let doubt = if works && ends.len() == 1 { Doubt::Failed } else { Doubt::Broken };
-                doubts.insert(id.clone(), doubt);
+                let is_minor = works && ends.len() == 1
+                    || are_few(ends.len(), health.standing(group, &group.members[id]).working);
+                doubts.insert(id.clone(), if is_minor { Doubt::Failed } else { Doubt::Broken });
             }
         }
         if health.crashes.are_recent(self.now) {

@@ -1,7 +1,7 @@
 //! What HTTP members state about their partitions.
 
 use super::{
-    encoding::since_v0_3,
+    encoding::{since_v0_3, since_v0_9},
     ids::*,
     state::{Group, Member, MemberState},
 };
@@ -44,6 +44,9 @@ pub struct GivenUp {
     pub epoch: Epoch,
     /// The end, in the shard's time.
     pub until_ms: u64,
+    /// Nearly all other partitions of the member were working, so this does not count against it.
+    #[serde(default, with = "since_v0_9", skip_serializing_if = "std::ops::Not::not")]
+    pub is_excused: bool,
 }
 
 impl Member {

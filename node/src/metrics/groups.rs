@@ -37,6 +37,8 @@ pub struct GroupTotals {
     unowned: u64,
     /// Groups with partitions that no member has.
     unowned_by_group: Vec<(GroupId, u64)>,
+    /// Groups with keys, and their number.
+    keys_by_group: Vec<(GroupId, u64)>,
     /// Groups whose rebalance takes too long, with its duration in s.
     stuck: Vec<(GroupId, u64)>,
     idle: IdleWork,
@@ -71,6 +73,9 @@ impl GroupTotals {
             }
             self.members += g.members_count();
             self.offsets += g.offsets.len();
+            if g.keys_count() > 0 {
+                self.keys_by_group.push((id.clone(), g.keys_count() as u64));
+            }
             self.quarantined += u64::from(g.quarantined.is_some());
             let overview = group_overview(&g, &image, times).with_silence(silent.get(&id));
             if let Some(unowned) = overview.unowned.filter(|n| *n > 0) {
@@ -133,6 +138,12 @@ impl GroupTotals {
             "How long a rebalance has made no progress, if more than 10 s. A node reports at most \
              100 of the groups it leads, those that have waited longest.",
             largest(self.stuck, NAMED_GROUPS_MAX),
+        )?;
+        samples.labeled_gauge(
+            "baton_group_keys",
+            "Keys per group, including suspended ones. A node reports at most 100 of the groups it \
+             leads, those with the most keys.",
+            largest(self.keys_by_group, NAMED_GROUPS_MAX),
         )?;
         self.idle.add_to(samples)
     }

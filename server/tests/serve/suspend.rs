@@ -37,6 +37,7 @@ fn a_suspended_key_is_rewound_in_a_running_group_and_survives_a_restore() {
     }
     let has_metric = |line| client.call(Method::GET, "/metrics").unwrap().contains(line);
     assert!(has_metric(r#"baton_group_failing_partitions{group="g"} 1"#));
+    assert!(has_metric(r#"baton_group_keys{group="g"} 2"#));
 
     let reset = "offsets reset g --key acme --to 4712 --yes";
     run(&http, "keys suspend g acme --reason broken");

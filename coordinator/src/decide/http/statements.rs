@@ -14,7 +14,7 @@ use crate::{
     draft::Draft,
     reconcile::unchanged_step,
     records::*,
-    types::{history_kind::HistoryKind, ids::*, state::*, statements::*},
+    types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::*, statements::*},
 };
 
 /// Records what a heartbeat of a current member states, if it is new.
@@ -91,13 +91,11 @@ fn give_up(draft: &mut Draft, heartbeat: &Heartbeat, partitions: &[Partition]) {
     } else {
         draft.bump_epoch(HistoryKind::GivenUp, cause, Some(id));
         draft.name_keys(keys);
-        let epoch = draft.group().map_or(0, |g| g.epoch);
-        let given_up = GivenUp { epoch, until_ms: draft.context.time_ms + GIVEN_UP_MS };
         // In an outage no move helps, and the group should be balanced when the outage ends.
         if is_outage {
             forget_given_up(draft, u64::MAX);
         } else {
-            let entries = partitions.iter().map(|p| (p.clone(), given_up));
+            let entries = judge_give_ups(draft, id, partitions);
             update_statements(draft, id, |s| s.given_up.extend(entries));
         }
     }
@@ -110,6 +108,29 @@ fn give_up(draft: &mut Draft, heartbeat: &Heartbeat, partitions: &[Partition]) {
     if !revoked.is_empty() {
         revoke(draft, id.clone(), revoked);
     }
+}
+
+/// What the group remembers of the partitions that the member has just given up.
+fn judge_give_ups(
+    draft: &Draft,
+    id: &MemberId,
+    partitions: &[Partition],
+) -> Vec<(Partition, GivenUp)> {
+    let (Some(group), Some(member)) = (draft.group(), draft.member(id)) else { return Vec::new() };
+    let health = draft.checkup().health;
+    let standing = health.standing(group, member);
+    let judge = |p: &Partition| {
+        let grant = member.assigned.get(p).or(member.pending.get(p).map(|x| &x.grant));
+        let excuses =
+            |grant| standing.excuses(grant, health.stall(group, p), draft.context.wall_us / 1_000);
+        let given_up = GivenUp {
+            epoch: group.epoch,
+            until_ms: draft.context.time_ms + GIVEN_UP_MS,
+            is_excused: draft.has_level(FeatureLevel::V0_9) && grant.is_some_and(excuses),
+        };
+        (p.clone(), given_up)
+    };
+    partitions.iter().map(judge).collect()
 }
 
 /// The cause for the history, as one line: the reason is often the text of an exception.
