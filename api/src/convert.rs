@@ -13,9 +13,11 @@ use baton_coordinator::{
     types::ids::*,
     types::streams::STREAMS_PROTOCOL_TYPE,
 };
+use keys::{KeyNames, KeyValues, key_of, value_of};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub mod health;
+mod keys;
 pub mod lag;
 pub mod load;
 pub mod streams;
@@ -57,13 +59,6 @@ pub fn by_topic(set: &BTreeSet<Partition>) -> Vec<api::TopicPartitions> {
     out
 }
 
-/// The names of keys by their numbers.
-type KeyNames = BTreeMap<i32, KeyName>;
-
-fn key_of(p: &Partition, keys: &KeyNames) -> Option<String> {
-    keys.get(&p.partition).filter(|_| p.topic.is_keys()).map(KeyName::to_string)
-}
-
 /// Like [`by_topic`], but includes key names.
 fn with_keys(set: &BTreeSet<Partition>, keys: &KeyNames) -> Vec<api::TopicPartitions> {
     let mut topics = by_topic(set);
@@ -78,11 +73,16 @@ fn assignment(
     granted: &BTreeMap<Partition, FencingToken>,
     ids: &BTreeMap<TopicName, u128>,
     keys: &KeyNames,
+    values: &KeyValues,
 ) -> Vec<api::AssignedTopic> {
     let mut out: Vec<api::AssignedTopic> = vec![];
     for (p, token) in granted {
-        let one =
-            api::AssignedPartition { partition: p.partition, key: key_of(p, keys), token: token.0 };
+        let one = api::AssignedPartition {
+            partition: p.partition,
+            key: key_of(p, keys),
+            token: token.0,
+            value: value_of(p, values),
+        };
         match out.last_mut() {
             Some(t) if t.topic == p.topic.as_str() => t.partitions.push(one),
             // A topic that was just deleted has no id. No topic has the id 0.
@@ -157,12 +157,12 @@ pub fn heartbeat(v: core::HeartbeatView) -> api::HeartbeatResponse {
         session_timeout_ms: v.session_timeout_ms,
         lease_ms: v.lease_ms,
         assignment_revision: v.assignment_revision.0,
-        assignment: v.assignment.as_ref().map(|a| assignment(a, &v.topic_ids, &v.keys)),
+        assignment: v.assignment.as_ref().map(|a| assignment(a, &v.topic_ids, &v.keys, &v.values)),
         pending_revocation: by_topic(&v.pending_revocation),
         taken: by_topic(&v.taken),
         waited_at_most_ms: v.waited_at_most_ms,
         notices: v.notices.iter().map(notice).chain(v.withheld.map(withheld_notice)).collect(),
-        upcoming: upcoming::topics(v.upcoming, &v.topic_ids, &v.keys),
+        upcoming: upcoming::topics(v.upcoming, &v.topic_ids, &v.keys, &v.values),
         accepts: (STATEMENTS.into_iter().filter(|_| v.accepts_statements))
             .chain(v.accepts_load.then_some(api::RequestField::Load))
             .chain(v.accepts_stalled.then_some(api::RequestField::Stalled))
@@ -231,6 +231,7 @@ fn member(m: core::MemberView, keys: &KeyNames) -> api::MemberView {
         standby: by_topic(&m.details.standby),
         prepares: m.details.profile.prepares,
         max_partitions: m.details.profile.max_partitions,
+        pools: m.details.profile.pools.into_iter().map(String::from).collect(),
         handing_over: m.details.hands_over,
         upcoming: m.details.upcoming.iter().map(|x| upcoming::preparation(x, keys)).collect(),
         member_id: m.member.to_string(),
@@ -289,6 +290,7 @@ pub fn group(v: core::GroupView) -> api::GroupView {
         missing_topics: v.missing_topics.into_iter().map(String::from).collect(),
         keys: Some(v.keys.len() as u64).filter(|count| *count > 0),
         unplaced: Some(v.unplaced).filter(|count| *count > 0),
+        unserved_pools: v.unserved_pools.into_iter().map(|(pool, n)| (pool.into(), n)).collect(),
         holds: v.holds.into_iter().map(hold).collect(),
         stuck_because: v.stuck_because.into_iter().map(stuck).collect(),
         quarantined: v.quarantined,
@@ -349,6 +351,7 @@ fn classic_members<'a>(
             standby: vec![],
             prepares: false,
             max_partitions: None,
+            pools: vec![],
             handing_over: false,
             upcoming: vec![],
         }

@@ -94,6 +94,7 @@ fn group_problem(e: &G) -> Problem {
         G::UnknownKey { .. } => problem(code::UNKNOWN_KEY),
         G::GroupHasKeys { .. } => problem(code::GROUP_HAS_KEYS),
         G::TooManyKeysRemoved { .. } => problem(code::TOO_MANY_KEYS_REMOVED),
+        G::ForceRequired { .. } => problem(code::FORCE_REQUIRED),
         G::TicketExpired => problem(code::TICKET_EXPIRED),
         G::Loading { .. } | G::Unavailable { .. } => problem(code::UNAVAILABLE).after(RETRY_MS),
     }

@@ -101,8 +101,8 @@ fn describe_obstacle(g: &GroupView) -> String {
     } else if let Some(names) = with_room(&health.on_probation) {
         format!("the members that have room are on probation after crashes: {names}")
     } else {
-        "no other member subscribes to these topics, or all others are draining too or at their \
-         `max_partitions`"
+        "no other member subscribes to these topics or serves these pools, or all others are \
+         draining too or at their `max_partitions`"
             .into()
     }
 }

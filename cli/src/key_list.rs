@@ -5,11 +5,12 @@ mod delimited;
 mod table;
 
 use crate::text::shell_word;
-use baton_api_types::KEYS_MAX;
+use baton_api_types::{KEYS_MAX, ListedKey, NewKey};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_MAX: usize = 249;
 const AS_LINES: &str = "If each line is a name exactly as written, pass --format lines";
+const NOT_UNICODE: &str = "the text is neither UTF-8 nor UTF-16; save it as UTF-8";
 const AS_CSV: &str = "pass --format csv, or --column NAME if it has a header";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -18,7 +19,7 @@ pub enum Format {
     Lines,
     /// A table as psql prints it
     Table,
-    /// An array of strings
+    /// An array of names, or of objects with key, value, pool and weight
     Json,
     /// Values separated by commas, semicolons, tabs or vertical bars
     Csv,
@@ -32,12 +33,23 @@ pub struct ListOptions {
     /// The CSV or table column with the keys: its header, or its number if there is no header
     #[arg(long, value_name = "NAME")]
     pub column: Option<String>,
+    /// The column with the keys' values; an empty cell removes the value
+    #[arg(long, value_name = "NAME", requires = "column")]
+    pub value_column: Option<String>,
+    /// The column with the keys' pools; an empty cell means the default pool
+    #[arg(long, value_name = "NAME", requires = "column")]
+    pub pool_column: Option<String>,
+    /// The column with the keys' weights; an empty cell means 1
+    #[arg(long, value_name = "NAME", requires = "column")]
+    pub weight_column: Option<String>,
 }
 
 #[derive(Debug)]
 pub struct KeyList {
     /// Each name with the number of its first line or JSON item.
     pub names: BTreeMap<String, usize>,
+    /// The keys that have more than a name.
+    details: BTreeMap<String, NewKey>,
     pub warnings: Vec<String>,
     format: Format,
     is_utf8: bool,
@@ -49,12 +61,20 @@ pub fn parse(bytes: &[u8], options: &ListOptions) -> Result<KeyList, String> {
     let column = options.column.as_deref();
     let format = options.format.unwrap_or_else(|| detect_format(&text, column));
     let is_utf8 = str::from_utf8(bytes).is_ok();
-    let mut list = KeyList { names: BTreeMap::new(), warnings: Vec::new(), format, is_utf8 };
+    let mut list = KeyList {
+        names: BTreeMap::new(),
+        details: BTreeMap::new(),
+        warnings: Vec::new(),
+        format,
+        is_utf8,
+    };
     match format {
-        Format::Lines => (1..).zip(text.lines()).try_for_each(|(n, line)| list.add(n, line))?,
-        Format::Table => table::read(&text, column, &mut list)?,
+        Format::Lines => {
+            (1..).zip(text.lines()).try_for_each(|(n, line)| list.add(n, NewKey::named(line)))?
+        }
+        Format::Table => table::read(&text, options, &mut list)?,
         Format::Json => read_json(&text, &mut list)?,
-        Format::Csv => delimited::read(&text, column, &mut list)?,
+        Format::Csv => delimited::read(&text, options, &mut list)?,
     }
     list.warn_of_padding();
     if format == Format::Lines && options.format.is_none() {
@@ -97,17 +117,24 @@ fn is_json_array(text: &str) -> bool {
 }
 
 fn read_json(text: &str, list: &mut KeyList) -> Result<(), String> {
-    let names: Vec<String> = serde_json::from_str(text)
-        .map_err(|e| format!("line {}: not a JSON array of strings: {e}. {AS_LINES}", e.line()))?;
-    (1..).zip(names).try_for_each(|(n, name)| list.add(n, &name))
+    let items: Vec<ListedKey> = serde_json::from_str(text).map_err(|e| {
+        format!("line {}: not a JSON array of strings or keys: {e}. {AS_LINES}", e.line())
+    })?;
+    (1..).zip(items).try_for_each(|(n, item)| list.add(n, item.into()))
 }
 
 impl KeyList {
+    pub fn into_keys(mut self) -> Vec<NewKey> {
+        let key = |name| self.details.remove(&name).unwrap_or_else(|| NewKey::named(name));
+        self.names.into_keys().map(key).collect()
+    }
+
     fn place(&self, number: usize) -> String {
         format!("{} {number}", if self.format == Format::Json { "item" } else { "line" })
     }
 
-    fn add(&mut self, number: usize, name: &str) -> Result<(), String> {
+    fn add(&mut self, number: usize, key: NewKey) -> Result<(), String> {
+        let name = &key.key;
         if name.trim().is_empty() {
             return Ok(());
         }
@@ -117,7 +144,21 @@ impl KeyList {
             }
             return Err(format!("{}: {problem}", self.place(number)));
         }
-        self.names.entry(name.into()).or_insert(number);
+        if !self.is_utf8
+            && key.value.as_ref().is_some_and(|value| value.contains(char::REPLACEMENT_CHARACTER))
+        {
+            return Err(format!("{}: {NOT_UNICODE}", self.place(number)));
+        }
+        let details = Some(&key).filter(|key| **key != NewKey::named(name));
+        if let Some(first) = self.names.get(name).filter(|_| self.details.get(name) != details) {
+            return Err(format!(
+                "{}: {name:?} has another value, pool or weight in {}",
+                self.place(number),
+                self.place(*first)
+            ));
+        }
+        self.details.extend(details.map(|key| (name.clone(), key.clone())));
+        self.names.entry(name.clone()).or_insert(number);
         if self.names.len() > KEYS_MAX {
             let place = self.place(number);
             return Err(format!("{place}: a group can have at most {KEYS_MAX} keys"));
@@ -212,7 +253,7 @@ fn strip(name: &str) -> String {
 
 fn problem(name: &str, is_utf8: bool) -> Option<String> {
     if !is_utf8 && name.contains(char::REPLACEMENT_CHARACTER) {
-        Some("the text is neither UTF-8 nor UTF-16; save it as UTF-8".into())
+        Some(NOT_UNICODE.into())
     } else if name.len() > NAME_MAX {
         Some(format!("the name has {} bytes, and at most {NAME_MAX} are allowed", name.len()))
     } else if name.contains(char::is_control) {

@@ -25,23 +25,30 @@ use serde_json::json;
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The characters of a value that a table shows.
+const VALUE_SHOWN_MAX: usize = 60;
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// Add keys, or change their weights; creates the group if needed
+    /// Add keys, or change their values, pools and weights; creates the group if needed
     Add {
         /// The group id
         group: String,
         /// The key names
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Load of each key relative to the others, for the `weighted` and `load` assignors
-        #[arg(long, value_name = "N")]
-        weight: Option<u32>,
+        #[command(flatten)]
+        details: Details,
+        /// Allow moving a working key to a pool without members
+        #[arg(long)]
+        force: bool,
+        /// Only show what would change
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         restore: Restore,
     },
-    /// Remove keys; for a day, `add` brings them back with their offsets and weights
+    /// Remove keys; for a day, `add` brings them back with their offsets, values and pools
     Remove {
         /// The group id
         group: String,
@@ -94,10 +101,10 @@ pub enum Command {
     },
     /// Replace all keys with the names in a file
     ///
-    /// Keys that remain keep their owners, weights and offsets. Blank lines and duplicates are
-    /// skipped. The file has one name per line, a psql table, a JSON array of strings or CSV, in
-    /// UTF-8 or in UTF-16 with a byte order mark. In plain lines, spaces, commas and quotes are
-    /// part of the name.
+    /// Keys that remain keep their owners and offsets, and the values, pools and weights that the
+    /// list omits. Blank lines and duplicates are skipped. The file has one name per line, a psql
+    /// table, a JSON array or CSV, in UTF-8 or in UTF-16 with a byte order mark. In plain lines,
+    /// spaces, commas and quotes are part of the name.
     Set {
         /// The group id
         group: String,
@@ -105,7 +112,8 @@ pub enum Command {
         file: PathBuf,
         #[command(flatten)]
         list: ListOptions,
-        /// Allow removing more than half of the keys
+        /// Allow removing more than half of the keys or changing their values, and moving a working
+        /// key to a pool without members
         #[arg(long)]
         force: bool,
         /// Only show what would change
@@ -117,9 +125,23 @@ pub enum Command {
 }
 
 #[derive(clap::Args, Debug)]
+pub struct Details {
+    /// Configuration for each key's owner, at most 1 KiB and no secret; a change restarts the key,
+    /// and '' removes the value
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    value: Option<String>,
+    /// Give the keys only to workers that serve this pool
+    #[arg(long, value_name = "NAME")]
+    pool: Option<String>,
+    /// Load of each key relative to the others, for the `weighted` and `load` assignors
+    #[arg(long, value_name = "N")]
+    weight: Option<u32>,
+}
+
+#[derive(clap::Args, Debug)]
 pub struct Restore {
-    /// Give keys that were removed within the last day their offsets, weights and suspensions back;
-    /// with false, they start fresh
+    /// Give keys that were removed within the last day their offsets, values, pools, weights and
+    /// suspensions back; with false, they start fresh
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, default_value_t = true)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     restore: bool,
@@ -127,8 +149,8 @@ pub struct Restore {
 
 pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
     match command {
-        Command::Add { group, names, weight, restore: Restore { restore } } => {
-            add(api, &group, names, weight, restore)
+        Command::Add { group, names, details, force, dry_run, restore: Restore { restore } } => {
+            add(api, &group, names, details, SetKeysQuery { force, dry_run, restore })
         }
         Command::Remove { group, names } => remove(api, &group, names),
         Command::Suspend { group, names, reason, wait } => {
@@ -157,21 +179,29 @@ fn change(
     path: &str,
     body: &impl Serialize,
 ) -> Result<KeysChangeDetails, Failure> {
-    parse(&api.call_slowly(method, path, body)?)
+    let changed: KeysChangeDetails = parse(&api.call_slowly(method, path, body)?)?;
+    if let Some(reason) = &changed.needs_force {
+        print_error(&format!("note: this needs --force: {}", printable(reason)));
+    }
+    Ok(changed)
 }
 
 fn add(
     api: &Api,
     group: &str,
     names: Vec<String>,
-    weight: Option<u32>,
-    restore: bool,
+    Details { value, pool, weight }: Details,
+    SetKeysQuery { force, dry_run, restore }: SetKeysQuery,
 ) -> Result<Exit, Failure> {
-    let add = names.into_iter().map(|key| NewKey { key, weight }).collect();
-    let patch = KeysPatch { add, ..KeysPatch::default() };
-    let path_and_query = path(group, &format!("/keys?restore={restore}"));
-    let changed = change(api, Method::PATCH, &path_and_query, &patch)?;
-    removed::print_notes(group, &changed, false);
+    let new_key = |key| NewKey { key, weight, value: value.clone(), pool: pool.clone() };
+    let patch = KeysPatch { add: names.into_iter().map(new_key).collect(), ..KeysPatch::default() };
+    let mut query = format!("/keys?restore={restore}");
+    // Baton 0.8 refuses these parameters.
+    if force || dry_run {
+        query += &format!("&force={force}&dry_run={dry_run}");
+    }
+    let changed = change(api, Method::PATCH, &path(group, &query), &patch)?;
+    removed::print_notes(group, &changed, dry_run);
     let is_weighted = || {
         api.get::<GroupView>(&path(group, ""))
             .is_ok_and(|g| ["weighted", "load"].contains(&&*g.assignor))
@@ -182,7 +212,7 @@ fn add(
              `assignor` option",
         );
     }
-    done(api, &changed, &describe(group, &changed, false))
+    done(api, &changed, &describe(group, &changed, dry_run))
 }
 
 fn remove(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
@@ -280,10 +310,10 @@ fn resume(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
 fn set(
     api: &Api,
     group: &str,
-    keys: Vec<String>,
+    keys: Vec<NewKey>,
     SetKeysQuery { force, dry_run, restore }: SetKeysQuery,
 ) -> Result<Exit, Failure> {
-    let request = KeysRequest { keys };
+    let request = KeysRequest { keys: keys.into_iter().map(Into::into).collect() };
     if request.keys.is_empty() {
         print_error("warning: the input has no names. Did the command that produces it fail?");
     }
@@ -304,6 +334,18 @@ fn describe(group: &str, changed: &KeysChangeDetails, dry_run: bool) -> String {
         ("added", "would add", &c.added, c.added_count),
         ("removed", "would remove", &c.removed, c.removed_count),
         ("reweighted", "would reweight", &c.reweighted, c.reweighted_count),
+        (
+            "changed the value of",
+            "would change the value of",
+            &changed.changed,
+            changed.changed_count.unwrap_or(0),
+        ),
+        (
+            "changed the pool of",
+            "would change the pool of",
+            &changed.moved,
+            changed.moved_count.unwrap_or(0),
+        ),
     ] {
         if total > 0 {
             let verb = if dry_run { planned } else { past };
@@ -329,13 +371,20 @@ fn list(api: &Api, group: &str, prefix: Option<&str>, suspended: bool) -> Result
         let kind = if suspended { "suspended " } else { "" };
         print(&format!("{} has no {kind}keys{such}", printable(group)));
     } else {
-        let rows: Vec<Vec<String>> = keys.into_iter().map(row).collect();
-        print(&table(&["KEY", "OWNER", "ADDRESS", "WEIGHT", "OFFSET", "STATE"], &rows));
+        let default_pool = if keys.iter().any(|k| k.pool.is_some()) { "default" } else { "" };
+        let rows: Vec<Vec<String>> = keys.into_iter().map(|k| row(k, default_pool)).collect();
+        let header = ["KEY", "POOL", "OWNER", "ADDRESS", "WEIGHT", "OFFSET", "VALUE", "STATE"];
+        print(&table(&header, &rows));
     }
     Ok(Exit::Success)
 }
 
-fn row(KeyDetails { view: k, stall, suspended }: KeyDetails) -> Vec<String> {
+fn row(details: KeyDetails, default_pool: &str) -> Vec<String> {
+    let KeyDetails { view: k, stall, suspended, value, pool } = details;
+    let mut value = value.unwrap_or_default();
+    if let Some((end, _)) = value.char_indices().nth(VALUE_SHOWN_MAX) {
+        value.replace_range(end.., "...");
+    }
     let ownership = match k.state {
         OwnerState::Assigned | OwnerState::Free => None,
         OwnerState::PendingRevocation => Some("pending revocation"),
@@ -352,10 +401,12 @@ fn row(KeyDetails { view: k, stall, suspended }: KeyDetails) -> Vec<String> {
     ];
     vec![
         k.key,
+        pool.unwrap_or_else(|| default_pool.into()),
         k.member_id.unwrap_or_else(|| "-".into()),
         k.address.unwrap_or_else(|| "-".into()),
         k.weight.to_string(),
         k.offset.map_or("-".into(), |offset| offset.to_string()),
+        value,
         states.into_iter().flatten().collect::<Vec<_>>().join(", "),
     ]
 }

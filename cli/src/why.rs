@@ -49,6 +49,8 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
         focus.narrow(&mut g);
         blocked::narrow(&mut g, &whole, focus);
         focus.narrow_health(&mut g, keys.first());
+        let pool = keys.first().map(|key| key.pool.as_deref().unwrap_or("default"));
+        g.unserved_pools.retain(|name, _| Some(name.as_str()) == pool);
     }
     let verdict = Verdict::of(&whole, subject.as_ref().map(|_| &g), &keys);
     let is_stuck = verdict.needs_attention || !outside.of_group.is_empty();
@@ -72,6 +74,7 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
             "health": g.health,
             "given_up": given_up,
             "unplaced": g.unplaced,
+            "unserved_pools": g.unserved_pools,
             "upcoming": g.members.iter().filter(|m| !m.upcoming.is_empty()).map(|m| (&m.member_id, &m.upcoming)).collect::<BTreeMap<_, _>>(),
             "incidents": incidents,
             "load": load,
@@ -121,7 +124,10 @@ fn read_keys(api: &Api, g: &GroupView, focus: &Focus) -> Result<Vec<KeyDetails>,
 /// Whether a free key stays free, rather than being on its way to a member.
 fn leaves_keys_unowned(g: &GroupView) -> bool {
     let has_workers = g.members.iter().any(|m| m.subscribed_topics.iter().any(|t| t == KEYS_TOPIC));
-    !has_workers || g.paused_for_ms.is_some() || g.unplaced.is_some()
+    !has_workers
+        || g.paused_for_ms.is_some()
+        || g.unplaced.is_some()
+        || !g.unserved_pools.is_empty()
 }
 
 /// Whether a group, or the part of it that is in focus, needs attention.
@@ -231,6 +237,7 @@ fn is_stuck(g: &GroupView) -> bool {
         && silent_members(g).is_empty()
         && g.holds.is_empty()
         && g.unplaced.is_none()
+        && g.unserved_pools.is_empty()
         && g.missing_topics.is_empty();
     !is_expected && explain(g).is_some()
 }
@@ -252,6 +259,7 @@ pub fn explain(g: &GroupView) -> Option<String> {
         reasons.extend(waiting_phase(g));
     }
     reasons.extend(warm::unplaced(g));
+    reasons.extend(unserved_pools(g));
     let problem = g.streams.as_ref().and_then(|s| s.problem.as_deref()).map(printable);
     reasons.extend(match problem {
         Some(problem) => Some(format!("The Kafka Streams application cannot work: {problem}.")),
@@ -432,6 +440,18 @@ fn missing_topics(g: &GroupView) -> Option<String> {
             "Members subscribe to topics that do not exist: {}.\n  Correct the subscription, or \
              {remedy}.",
             printable(&g.missing_topics.join(", "))
+        )
+    })
+}
+
+fn unserved_pools(g: &GroupView) -> Option<String> {
+    let total = g.unserved_pools.len();
+    let keys = count(g.unserved_pools.values().sum::<u64>() as usize, "key");
+    (total > 0).then(|| {
+        format!(
+            "Pools without members: {} ({keys}).\n  Start workers with the `pools` option, or move \
+             the keys with `baton keys add --pool`.",
+            key_names(g.unserved_pools.keys().map(String::as_str), total)
         )
     })
 }

@@ -40,6 +40,7 @@ const ACTIONS: &[(&str, &str)] = &[
         "A list that lacks more than half of the keys is often truncated. Check it with --dry-run, \
          and add --force if it is complete.",
     ),
+    (code::FORCE_REQUIRED, "Check the change with --dry-run, and add --force if it is intended."),
     (code::MEMBER_MAY_BE_ALIVE, "Confirm that the process has exited, then try again."),
     (code::NON_EMPTY_GROUP, "Stop all members of the group first."),
     (code::GROUP_DRAINING, "Wait, or add --force if you are sure that those members are dead."),

@@ -31,6 +31,8 @@ LIBRARY = re.compile(
 )
 # Cargo needs today's whole workspace, so for Rust these files move the other way.
 RUST_TESTS = ("clients/rust/tests", "clients/rust/examples")
+# The program that records the vectors stays with them.
+RECORDER = "clients/rust/examples/vectors"
 BASE = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "compatibility"
 SUITE_SECONDS = 3 * 3_600
 # A test that fails leaves its member running, which would keep the process alive.
@@ -76,6 +78,7 @@ def build_rust_examples(tree: Path) -> None:
     copy_today(workspace, lambda name: not name.startswith(RUST_TESTS))
     for folder in RUST_TESTS:
         shutil.copytree(tree / folder, workspace / folder)
+    shutil.copytree(ROOT / RECORDER, workspace / RECORDER, dirs_exist_ok=True)
     run(*cargo("build"), "--example=scenario", "--example=counters", cwd=workspace)
     (tree / "target/debug/examples").symlink_to(BASE / "build/debug/examples")
 

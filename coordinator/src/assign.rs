@@ -16,6 +16,7 @@
 mod constraints;
 pub mod id_mapping;
 pub mod load;
+mod pools;
 pub mod preferences;
 pub mod rack_aware;
 pub mod range;
@@ -106,8 +107,13 @@ pub struct AssignmentInput {
     /// The id of each topic. Assignors visit topics in the order of their ids, as Kafka does.
     /// Topics without an id come first, by name.
     pub ids: BTreeMap<TopicName, u128>,
-    /// The numbers of the keys in ascending order. Other topics have no gaps in theirs.
-    pub key_numbers: Vec<i32>,
+    /// The numbers of the keys in ascending order, by the topic of their pool. Other topics have no
+    /// gaps in theirs.
+    pub key_numbers: BTreeMap<TopicName, Vec<i32>>,
+    /// The topic of each key outside the default pool.
+    pub key_topics: BTreeMap<i32, TopicName>,
+    /// The number of keys that are left out, because their pools have no members.
+    pub unserved: u64,
     /// The previous target.
     pub previous: Assignment,
     /// The instance id of each static member.
@@ -148,7 +154,6 @@ impl AssignmentInput {
             || group.keys.iter().flat_map(|table| table.all()).filter(|(_, k)| !k.is_removed);
         let key_weights = keys().filter(|(_, key)| key.weight != 1);
         let mut input = Self {
-            key_numbers: group.keys.iter().flat_map(|table| table.assignable_numbers()).collect(),
             zones: layouts()
                 .flat_map(|(t, l, n)| {
                     l.zones
@@ -179,7 +184,9 @@ impl AssignmentInput {
             given_up: by_member(group, given_up),
             racks: by_member(group, |m| m.rack.clone()),
             maximums: by_member(group, |m| Some(m.profile.max_partitions? as usize)),
+            ..Self::default()
         };
+        input.split_keys(group);
         staging::anticipate(group, &mut input);
         input
     }
@@ -201,19 +208,17 @@ fn given_up(member: &Member) -> Option<BTreeSet<Partition>> {
 fn subscriptions(group: &Group) -> BTreeMap<MemberId, BTreeSet<TopicName>> {
     let members = || group.members.iter().filter(|(_, m)| m.stays());
     let mut all: BTreeMap<MemberId, BTreeSet<TopicName>> =
-        members().map(|(id, m)| (id.clone(), group.subscription_of(m))).collect();
+        members().map(|(id, m)| (id.clone(), pools::subscription_of(group, m))).collect();
     let draining: Vec<&MemberId> =
         members().filter(|(_, m)| m.draining).map(|(id, _)| id).collect();
-    let drained: Vec<_> = draining.iter().filter_map(|id| all.remove_entry(*id)).collect();
+    let mut drained: Vec<_> = draining.iter().filter_map(|id| all.remove_entry(*id)).collect();
     if all.is_empty() {
         return drained.into_iter().collect();
     }
-    for (id, mut topics) in drained {
-        topics.retain(|t| members().all(|(_, m)| m.draining || !group.subscribes(m, t)));
-        if !topics.is_empty() {
-            all.insert(id, topics);
-        }
+    for (_, topics) in &mut drained {
+        topics.retain(|topic| all.values().all(|other| !other.contains(topic)));
     }
+    all.extend(drained.into_iter().filter(|(_, topics)| !topics.is_empty()));
     all
 }
 
@@ -247,13 +252,17 @@ fn balance<'a>(
         group,
         checkup,
         findings: checkup.findings(group),
-        probe: None,
+        probe: BTreeMap::new(),
         keeps_numbers_together: assignor.keeps_numbers_together(),
     };
     let uses_layouts = assignor.uses_zones() || assignor.uses_loads();
     let metadata_revision = if uses_layouts { input.metadata_revision } else { 0 };
-    let mut inputs =
-        TargetInputs { assignor: name.into(), metadata_revision, ..Default::default() };
+    let mut inputs = TargetInputs {
+        assignor: name.into(),
+        metadata_revision,
+        unserved: input.unserved,
+        ..Default::default()
+    };
     // All members leave.
     if input.subscriptions.is_empty() {
         return (Assignment::new(), inputs, Explanation::default(), constraints);
@@ -286,8 +295,8 @@ pub struct NextTarget {
     pub planned: Planned,
     pub explanation: Explanation,
     pub findings: Findings,
-    /// The working partition that moves although starts fail, and its current token.
-    pub probe: Option<(Partition, FencingToken)>,
+    /// The working partition of each pool that moves although starts fail, and its current token.
+    pub probe: BTreeMap<PoolName, (Partition, FencingToken)>,
     /// The static members when it was computed. One may return under another id.
     pub instances: BTreeMap<MemberId, InstanceId>,
 }
@@ -314,7 +323,8 @@ pub fn target_of(
     let (mut assignment, inputs, explanation, mut constraints) = balance(name, group, &input, load);
     let planned = staging::stage(&mut constraints, &mut assignment);
     let Constraints { findings, probe, .. } = constraints;
-    let probe = probe.map(|p| (p.clone(), group.owners[&p].token));
+    let with_token = |(pool, p): (PoolName, Partition)| (pool, (p.clone(), group.owners[&p].token));
+    let probe = probe.into_iter().map(with_token).collect();
     let (assignment, instances) = (shared(assignment), input.instances);
     NextTarget { assignment, inputs, planned, explanation, findings, probe, instances }
 }

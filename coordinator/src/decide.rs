@@ -50,6 +50,7 @@ mod http;
 mod joins;
 mod kafka_member;
 mod kafka_offsets;
+mod key_options;
 mod keys;
 mod load;
 mod metadata;

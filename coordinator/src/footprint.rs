@@ -10,7 +10,7 @@ use crate::{
     types::{
         classic::Opaque,
         ids::*,
-        keys::RemovedKey,
+        keys::{KeyTable, RemovedKey},
         state::{Group, Member},
         streams::Topology,
         topics::{Layout, MetaCommand, Metadata},
@@ -39,7 +39,7 @@ pub fn of_group(group: &Group) -> u64 {
     let keys: u64 = keys.map(|key| KEY_BYTES + key.name.as_str().len() as u64).sum();
     let suspended: u64 = group.suspensions().map(|(_, s)| ENTRY_BYTES + of_text(&s.reason)).sum();
     let removed: u64 = group.removed_keys.iter().map(|(name, key)| of_removed_key(name, key)).sum();
-    let keys = keys + suspended + removed;
+    let keys = keys + suspended + removed + group.keys.as_deref().map_or(0, of_values_and_pools);
     counted(group) + of_members(group) + offsets + regexes + keys + Part::Topics.bytes(group)
 }
 
@@ -252,6 +252,7 @@ fn of_member(member: &Member) -> u64 {
     MEMBER_BYTES
         + of_names(&member.subscribed)
         + member.regex.as_deref().map_or(0, of_text)
+        + member.profile.pools.iter().map(|pool| of_text(pool.as_str())).sum::<u64>()
         + classic
         + tags
 }
@@ -263,7 +264,16 @@ fn of_offset(metadata: &str) -> u64 {
 
 fn of_removed_key(name: &KeyName, key: &RemovedKey) -> u64 {
     let offset = of_offset(key.offset.as_ref().map_or("", |o| o.metadata.as_str()));
-    of_text(name.as_str()) + offset + key.suspension.as_ref().map_or(0, |s| of_text(&s.reason))
+    of_text(name.as_str())
+        + offset
+        + key.suspension.as_ref().map_or(0, |s| of_text(&s.reason))
+        + key.value.as_ref().map_or(0, |value| of_text(value.as_str()))
+        + key.pool.as_ref().map_or(0, |pool| of_text(pool.as_str()))
+}
+
+fn of_values_and_pools(table: &KeyTable) -> u64 {
+    let pools: u64 = table.pools().values().map(|pool| of_text(pool.as_str())).sum();
+    pools + table.values().len() as u64 * ENTRY_BYTES + table.value_bytes() as u64
 }
 
 fn of_topology(topology: &Topology) -> u64 {

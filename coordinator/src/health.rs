@@ -48,7 +48,8 @@ pub struct Health {
     /// example, preparing `acme` kills B, and a new target withdraws the request before B's session
     /// expires. `acme` must still get a strike.
     pub preparing: SharedMap<MemberId, Upcoming>,
-    starts: Box<Starts>,
+    /// The pools in which handlers fail to start.
+    starts: BTreeMap<PoolName, Starts>,
     /// The findings behind this leader's last provisional target, and when it was computed.
     pub target_findings: Option<(Arc<Findings>, Millis)>,
     /// The time by which a new leader will have heard from every live member.
@@ -104,10 +105,10 @@ pub enum HealthChange {
     Joined(MemberId),
     Postponed(MemberId, String, u32),
     Crashes(Arc<Crashes>),
-    /// These keys were removed or resumed.
+    /// These keys were removed or resumed, or have a new value.
     Forget(BTreeSet<i32>),
-    /// The findings for a provisional target, and its probe.
-    NewTarget(Arc<Findings>, Option<(Partition, FencingToken)>),
+    /// The findings for a provisional target, and its probe in each pool.
+    NewTarget(Arc<Findings>, BTreeMap<PoolName, (Partition, FencingToken)>),
     /// An operator has asked for a rebalance, so members count as repaired.
     Repaired,
 }
@@ -121,13 +122,14 @@ impl Health {
                 self.postponed.insert(id, Postponement { reason, attempts, since });
             }
             HealthChange::Crashes(crashes) => self.crashes = crashes,
-            HealthChange::NewTarget(findings, probe) => {
+            HealthChange::NewTarget(findings, probes) => {
                 self.target_findings = Some((findings, now));
-                let probe = probe.filter(|_| self.starts.are_failing());
-                self.starts.probe = probe.or(self.starts.probe.take());
+                for (pool, probe) in probes {
+                    self.starts.entry(pool).and_modify(|starts| starts.probe = Some(probe));
+                }
             }
             HealthChange::Repaired => {
-                *self.starts = Starts::default();
+                self.starts.clear();
                 for (p, stall) in self.stalls.clone().iter() {
                     if stall.token.is_none() && !stall.is_widespread {
                         let evidence = Evidence::Pardoned;
@@ -183,9 +185,9 @@ impl Health {
         wall_ms: u64,
     ) -> bool {
         let member = &group.members[&heartbeat.member];
-        if self.starts.are_failing() && self.failures(group).next().is_none() {
-            *self.starts = Starts::default();
-        }
+        let mut starts = std::mem::take(&mut self.starts);
+        starts.retain(|pool, _| self.has_failures(group, pool));
+        self.starts = starts;
         if self.newcomers.get(&heartbeat.member).is_some_and(|joined| now >= joined + PROOF_MS) {
             self.newcomers.remove(&heartbeat.member);
         }
@@ -258,14 +260,20 @@ impl Health {
             let standing = self.standing(group, member);
             for (p, grant) in new_failures {
                 if !standing.excuses(grant, self.stalls.get(p), wall_ms) {
-                    self.starts.note_failure(grant, wall_ms);
+                    let starts = self.starts.entry(group.pool_of(p).clone()).or_default();
+                    starts.note_failure(grant, wall_ms);
                 }
             }
         }
-        let working = member.assigned.iter().filter(|(p, grant)| {
-            grant.granted_at <= heartbeat.assignment_revision && !self.stalls.contains_key(p)
-        });
-        self.starts.note_working(&heartbeat.member, working, now, wall_ms);
+        for (pool, starts) in &mut self.starts {
+            let working = member.assigned.iter().filter(|(p, grant)| {
+                grant.granted_at <= heartbeat.assignment_revision
+                    && !self.stalls.contains_key(p)
+                    && group.pool_of(p) == pool
+            });
+            starts.note_working(&heartbeat.member, working, now, wall_ms);
+        }
+        self.starts.retain(|_, starts| starts.are_failing());
     }
 
     /// Merges a report into the partition's existing stall, if there is one. Returns whether it may
@@ -359,7 +367,9 @@ impl Health {
         for id in changed.iter().filter(|id| !group.members.contains_key(id)) {
             self.newcomers.remove(id);
             self.preparing.remove(id);
-            self.starts.forget(id);
+            for starts in self.starts.values_mut() {
+                starts.forget(id);
+            }
         }
         // An empty group has no stalls, except for a failing singleton, whose process leaves the
         // group between two attempts.
@@ -387,6 +397,10 @@ impl Health {
     /// Whether the member has a partition that is neither loading nor failing.
     pub fn works(&self, group: &Group, member: &Member) -> bool {
         member.assigned.keys().any(|p| self.stall(group, p).is_none())
+    }
+
+    fn has_failures(&self, group: &Group, pool: &PoolName) -> bool {
+        self.failures(group).any(|(p, _)| group.pool_of(p) == pool)
     }
 
     fn failures<'a>(

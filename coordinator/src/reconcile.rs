@@ -123,14 +123,15 @@ fn next_step(
     // Pending partitions that a newer target gives back to the member. It owns them again at once,
     // under new tokens, so a late confirmation of the older revision frees nothing (KAFKA-16147,
     // `safety.md` 15).
+    let may_return = |p: &Partition| target.contains(p) && !member.pending[p].is_outdated;
     let given_back: Vec<(Partition, FencingToken)> = unconfirmed
         .iter()
-        .filter(|p| target.contains(p))
+        .filter(|p| may_return(p))
         .take(draft.context.step_max)
         .enumerate()
         .map(|(i, p)| ((*p).clone(), FencingToken(draft.next_token(1 + i as u64))))
         .collect();
-    let must_confirm = unconfirmed.iter().any(|p| !target.contains(p));
+    let must_confirm = unconfirmed.iter().any(|p| !may_return(p));
     // A topic may have been deleted and created again while a static member was away.
     let older =
         |p: &Partition, x: &Grant| group.topics.get(&p.topic).is_some_and(|t| t.id != x.topic_id);

@@ -156,7 +156,7 @@ pub enum Record {
     PlaceTaken { from: MemberId, to: MemberId },
     /// These members hand their partitions over to others, or no longer do.
     Draining { members: Vec<MemberId>, draining: bool },
-    /// Keys were added, removed or reweighted.
+    /// Keys were added, removed or changed.
     Keys(Box<KeysChanged>),
     /// A new target assignment that differs little from the previous one.
     TargetChanged(Box<TargetChanged>),

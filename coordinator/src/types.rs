@@ -14,6 +14,7 @@ pub mod names;
 pub mod partition_list;
 pub mod partition_map;
 pub mod pause;
+pub mod pools;
 pub mod setting;
 pub mod shared;
 pub mod shared_map;

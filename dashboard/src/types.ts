@@ -5,6 +5,7 @@ export type AssignedPartition = {
   key?: string;
   partition: number;
   token: number;
+  value?: string;
 };
 
 export type AssignedTopic = {
@@ -102,7 +103,7 @@ export type DrainResponse = {
   members: Array<string>;
 };
 
-export type ErrorCode = "INVALID_JSON" | "INVALID_FIELD" | "INVALID_REQUEST" | "UNSUPPORTED_ASSIGNOR" | "UNAUTHENTICATED" | "FORBIDDEN" | "FOREIGN_ORIGIN" | "NOT_FOUND" | "METHOD_NOT_ALLOWED" | "REQUEST_TIMEOUT" | "BODY_TOO_LARGE" | "HEADERS_TOO_LARGE" | "UNKNOWN_GROUP" | "UNKNOWN_MEMBER" | "UNKNOWN_TOPIC" | "UNKNOWN_KEY" | "GROUP_HAS_KEYS" | "TOO_MANY_KEYS_REMOVED" | "FENCED_MEMBER_EPOCH" | "FENCED_INCARNATION" | "FENCED_REMOVED" | "MEMBER_ID_IN_USE" | "MEMBER_MAY_BE_ALIVE" | "UNRELEASED_INSTANCE_ID" | "INCONSISTENT_GROUP_PROTOCOL" | "STALE_LEAVE" | "NON_EMPTY_GROUP" | "GROUP_DRAINING" | "GROUP_SUBSCRIBED_TO_TOPIC" | "TOPIC_CANNOT_SHRINK" | "NODE_ID_USED" | "CLUSTER_EXISTS" | "WRONG_CLUSTER" | "TICKET_EXPIRED" | "LIMIT_REACHED" | "STATE_BUDGET_EXCEEDED" | "INTERNAL" | "FENCED_INSTANCE_ID" | "STALE_MEMBER_EPOCH" | "NOT_QUARANTINED" | "EMPTY_GROUP" | "REBALANCING_PAUSED" | "UPGRADE_INCOMPLETE" | "CLASSIC_GROUP" | "GROUP_QUARANTINED" | "UNAVAILABLE" | "NOT_READY" | "TOO_MANY_CONNECTIONS";
+export type ErrorCode = "INVALID_JSON" | "INVALID_FIELD" | "INVALID_REQUEST" | "UNSUPPORTED_ASSIGNOR" | "UNAUTHENTICATED" | "FORBIDDEN" | "FOREIGN_ORIGIN" | "NOT_FOUND" | "METHOD_NOT_ALLOWED" | "REQUEST_TIMEOUT" | "BODY_TOO_LARGE" | "HEADERS_TOO_LARGE" | "UNKNOWN_GROUP" | "UNKNOWN_MEMBER" | "UNKNOWN_TOPIC" | "UNKNOWN_KEY" | "GROUP_HAS_KEYS" | "TOO_MANY_KEYS_REMOVED" | "FORCE_REQUIRED" | "FENCED_MEMBER_EPOCH" | "FENCED_INCARNATION" | "FENCED_REMOVED" | "MEMBER_ID_IN_USE" | "MEMBER_MAY_BE_ALIVE" | "UNRELEASED_INSTANCE_ID" | "INCONSISTENT_GROUP_PROTOCOL" | "STALE_LEAVE" | "NON_EMPTY_GROUP" | "GROUP_DRAINING" | "GROUP_SUBSCRIBED_TO_TOPIC" | "TOPIC_CANNOT_SHRINK" | "NODE_ID_USED" | "CLUSTER_EXISTS" | "WRONG_CLUSTER" | "TICKET_EXPIRED" | "LIMIT_REACHED" | "STATE_BUDGET_EXCEEDED" | "INTERNAL" | "FENCED_INSTANCE_ID" | "STALE_MEMBER_EPOCH" | "NOT_QUARANTINED" | "EMPTY_GROUP" | "REBALANCING_PAUSED" | "UPGRADE_INCOMPLETE" | "CLASSIC_GROUP" | "GROUP_QUARANTINED" | "UNAVAILABLE" | "NOT_READY" | "TOO_MANY_CONNECTIONS";
 
 export type FinishUpgradeResponse = {
   feature_level: number;
@@ -261,6 +262,7 @@ export type GroupView = {
   target_epoch: number;
   type: GroupType;
   unplaced?: number;
+  unserved_pools?: Record<string, number>;
 };
 
 export type HeartbeatRequest = {
@@ -279,6 +281,7 @@ export type HeartbeatRequest = {
   member_epoch: number;
   obeys_taken?: boolean;
   owned?: Array<TopicPartitions>;
+  pools?: Array<string>;
   predecessor_dead?: boolean;
   prepared?: Array<Prepared>;
   prepares?: boolean;
@@ -366,17 +369,24 @@ export type KeyView = {
   member_id: string | null;
   offset: number | null;
   partition: number;
+  pool?: string;
   stall?: StallView;
   state: OwnerState;
   suspended?: Suspension;
   token: number | null;
+  value?: string;
   weight: number;
 };
 
 export type KeysChangeResponse = {
   added: Array<string>;
   added_count: number;
+  changed?: Array<string>;
+  changed_count?: number;
   count: number;
+  moved?: Array<string>;
+  moved_count?: number;
+  needs_force?: string;
   not_restored?: RemovedKeys;
   removed: Array<string>;
   removed_count: number;
@@ -398,7 +408,7 @@ export type KeysPatch = {
 };
 
 export type KeysRequest = {
-  keys: Array<string>;
+  keys: Array<string | NewKey>;
 };
 
 export type Lag = {
@@ -479,6 +489,7 @@ export type MemberView = {
   member_id: string;
   member_state: MemberState;
   pending_revocation: Array<TopicPartitions>;
+  pools?: Array<string>;
   prepares?: boolean;
   rack: string | null;
   session_remaining_ms: number;
@@ -501,6 +512,8 @@ export type Moved = {
 
 export type NewKey = {
   key: string;
+  pool?: string;
+  value?: string;
   weight?: number;
 };
 
@@ -862,6 +875,7 @@ export type UpcomingPartition = {
   key?: string;
   partition: number;
   standby?: boolean;
+  value?: string;
 };
 
 export type UpcomingTopic = {

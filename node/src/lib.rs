@@ -72,6 +72,11 @@ pub use read_budget::{
     MEDIUM_READ_MAX, ReadBudget, ReadClaim, ReadPurpose, SMALL_READ_MAX, TooManyReads,
     is_in_large_read,
 };
-pub use reads::{events::EventReader, lag::GroupTotals, sizes::ITEM_BYTES, stopped::StoppedNodes};
+pub use reads::{
+    events::EventReader,
+    lag::GroupTotals,
+    sizes::{ITEM_BYTES, KEY_ITEM_BYTES},
+    stopped::StoppedNodes,
+};
 pub use requests::{aborted_polls::OnAbort, leader::LongPoll};
 pub use state::{inner::Node, outages::Outage, upstream_history::QUICK_UPSTREAM_ANSWER};

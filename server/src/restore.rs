@@ -366,21 +366,24 @@ type SentCommand = (Command, Option<String>);
 
 /// Adds the keys, commits their offsets by name, and restores their suspensions.
 fn key_commands(keys: Vec<BackupKey>) -> Vec<SentCommand> {
-    let (mut add, mut committed) = (BTreeMap::new(), Vec::new());
+    let mut change = KeysChange::default();
+    let mut committed = Vec::new();
     let mut suspensions: BTreeMap<BackupSuspension, Vec<KeyName>> = BTreeMap::new();
-    for BackupKey { key, weight, offset, suspended } in keys {
+    for BackupKey { key, weight, offset, suspended, value, pool } in keys {
         let key = KeyName::from(key);
         committed.extend(offset.map(|o| (key.clone(), commit_offset(KEYS_TOPIC, o))));
         if let Some(suspension) = suspended {
             suspensions.entry(suspension).or_default().push(key.clone());
         }
-        add.insert(key, Some(weight));
+        change.values.extend(value.map(|value| (key.clone(), value.into())));
+        change.pools.extend(pool.map(|pool| (key.clone(), pool.into())));
+        change.add.insert(key, Some(weight));
     }
     let commits = committed.chunks(OFFSETS_PER_COMMIT).map(|chunk| {
         let (keys, offsets) = chunk.iter().cloned().unzip();
         KeysCommand::Commit { keys, commit: Commit { member: None, offsets } }
     });
-    let change = KeysCommand::Change(KeysChange { add, ..KeysChange::default() });
+    let change = KeysCommand::Change(change);
     let mut commands: Vec<_> =
         [change].into_iter().chain(commits).map(|c| (Command::Keys(c), None)).collect();
     for (s, keys) in suspensions {
@@ -431,7 +434,10 @@ async fn send(node: &Node, request: Request) -> Result<()> {
             }
             Ok(Response::KeysChanged(_)) => return Ok(()),
             Ok(_) => bail!("group {}: unexpected response", request.group),
-            Err(RequestError::Group(GroupError::Loading { .. }))
+            // Values and pools need the newest feature level, which needs all initial nodes.
+            Err(RequestError::Group(
+                GroupError::Loading { .. } | GroupError::UpgradeIncomplete,
+            ))
             | Err(RequestError::Unavailable { .. } | RequestError::Overloaded { .. }) => {
                 tokio::time::sleep(RETRY_INTERVAL).await
             }

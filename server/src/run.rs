@@ -38,9 +38,9 @@ use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use std::{env, ffi::OsString, time::Duration};
 
 /// The text below the options.
-pub const HELP: &str = "The command gets BATON_GROUP, BATON_KEY, BATON_RESOURCE and \
-                        BATON_FENCING_TOKEN in its environment. It is killed, with its \
-                        descendants, before another worker gets the key.";
+pub const HELP: &str = "The command gets BATON_GROUP, BATON_KEY, BATON_VALUE, \
+                        BATON_RESOURCE and BATON_FENCING_TOKEN in its environment. It is killed, \
+                        with its descendants, before another worker gets the key.";
 
 #[derive(clap::Args, Debug)]
 #[command(group = clap::ArgGroup::new("work").required(true))]
@@ -52,6 +52,9 @@ pub struct Options {
     /// Run one process for each key of this group that this worker owns
     #[arg(long, group = "work", value_name = "GROUP", value_parser = NonEmpty::new())]
     keys: Option<String>,
+    /// Serve the keys of these pools instead of the default pool
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with = "singleton")]
+    pool: Vec<String>,
     /// Time between SIGTERM and SIGKILL when the command must stop, at most 30 minutes
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     stop_timeout: Duration,

@@ -8,12 +8,13 @@ use std::{
 };
 
 /// Each file, and what its coordinator accepts. The second one is for clients that make statements
-/// about their partitions, the third one for those that also prepare partitions. The fourth one has
-/// every error in every state.
-const FILES: [(&str, &str); 4] = [
+/// about their partitions, the third one for those that also prepare partitions. The fourth one adds
+/// the values of keys, and the last has every error in every state.
+const FILES: [(&str, &str); 5] = [
     ("member", "plain"),
     ("member-partitions", "statements"),
     ("member-upcoming", "upcoming"),
+    ("member-values", "values"),
     ("member-errors", "errors"),
 ];
 

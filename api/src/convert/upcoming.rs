@@ -1,6 +1,6 @@
 //! Converts what members prepare.
 
-use super::{KeyNames, key_of};
+use super::{KeyNames, KeyValues, key_of, value_of};
 use baton_api_types as api;
 use baton_coordinator::{
     command as core,
@@ -22,6 +22,7 @@ pub(super) fn topics(
     upcoming: BTreeMap<Partition, core::UpcomingView>,
     ids: &BTreeMap<TopicName, u128>,
     keys: &KeyNames,
+    values: &KeyValues,
 ) -> Vec<api::UpcomingTopic> {
     let mut out: Vec<api::UpcomingTopic> = Vec::new();
     for (p, x) in upcoming {
@@ -31,6 +32,7 @@ pub(super) fn topics(
             id: x.id.0,
             standby: x.is_standby,
             from: x.from,
+            value: value_of(&p, values),
         };
         match out.last_mut() {
             Some(t) if t.topic == p.topic.as_str() => t.partitions.push(one),

@@ -126,12 +126,20 @@ fn key_records(group: GroupId, g: Arc<Group>) -> impl Iterator<Item = BackupReco
     let mut numbers = numbers.into_iter();
     std::iter::from_fn(move || {
         let key = |number| {
-            let (key, p) = (g.keys.as_ref()?.live(number)?, key_partition(number));
+            let table = g.keys.as_ref()?;
+            let (key, p) = (table.live(number)?, key_partition(number));
             let offset = g.offsets.get(&p).map(|o| backup_offset(&p, o));
             let manual = g.suspension(&p).filter(|s| s.until_ms.is_none()).cloned();
             let suspended =
                 manual.map(|s| BackupSuspension { at_ms: s.at_ms, by: s.by, reason: s.reason });
-            Some(BackupKey { key: key.name.to_string(), weight: key.weight, offset, suspended })
+            Some(BackupKey {
+                key: key.name.to_string(),
+                weight: key.weight,
+                offset,
+                suspended,
+                value: table.value(number).map(ToString::to_string),
+                pool: table.pools().get(&number).map(ToString::to_string),
+            })
         };
         let keys: Vec<_> = numbers.by_ref().take(OFFSETS_PER_RECORD).filter_map(key).collect();
         (!keys.is_empty()).then(|| BackupRecord::Keys { group: group.to_string(), keys })

@@ -6,7 +6,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::{request_group, request_group_slowly},
+    group_request::{request_group, request_group_slowly, require_values_and_pools},
     json::Json,
     limits::{KEYS_BODY_MAX, PAGE_MAX},
     outdated::{OutdatedMark, mark_if_outdated},
@@ -20,7 +20,7 @@ use baton_coordinator::{
     credentials::mask,
     types::{ids::KeyName, names::check_id},
 };
-use baton_node::{GroupRead, ITEM_BYTES, KeySearch, Replicas};
+use baton_node::{GroupRead, ITEM_BYTES, KEY_ITEM_BYTES, KeySearch, Replicas};
 
 pub async fn list<B: Backend>(
     State(node): State<B>,
@@ -30,7 +30,7 @@ pub async fn list<B: Backend>(
 ) -> ReadResult {
     let (limit, after) = (page_size(q.limit), q.page.unwrap_or_default());
     let prefix = q.prefix.unwrap_or_default();
-    let size = node.read_size(&group, GroupRead::Partitions).await.min(limit * ITEM_BYTES);
+    let size = node.read_size(&group, GroupRead::Partitions).await.min(limit * KEY_ITEM_BYTES);
     let read = async move {
         let items = read(&node, group, prefix, after.as_str().into(), limit + LOOKAHEAD).await?;
         Payload::json(&page(items, |item| &item.view.key, &after, limit))
@@ -121,18 +121,17 @@ pub async fn patch<B: Backend>(
     State(node): State<B>,
     caller: Caller,
     InPath(group): InPath<String>,
-    InQuery(PatchKeysQuery { restore: restores, .. }): InQuery<PatchKeysQuery>,
+    InQuery(PatchKeysQuery { force, dry_run, restore: restores, .. }): InQuery<PatchKeysQuery>,
     InBody(b, _claim): InBody<KeysPatch, KEYS_BODY_MAX>,
 ) -> Result<Json<KeysChangeDetails>, ApiError> {
     let reason = mask(b.reason.unwrap_or_default());
     if b.suspend.is_empty() && !reason.is_empty() {
         return Err(ApiError::invalid_field("reason", "it requires keys in suspend"));
     }
-    let add = b.add.into_iter().map(|new| (new.key.into(), new.weight)).collect();
     let [remove, suspend, resume] =
         [b.remove, b.suspend, b.resume].map(|names| names.into_iter().map(KeyName::from).collect());
     let patch =
-        KeysChange { add, remove, suspend, resume, reason, restores, ..KeysChange::default() };
+        KeysChange { remove, suspend, resume, reason, force, dry_run, restores, ..addition(b.add) };
     change(&caller, &node, group, patch).await
 }
 
@@ -143,10 +142,21 @@ pub async fn put<B: Backend>(
     InQuery(SetKeysQuery { force, dry_run, restore: restores }): InQuery<SetKeysQuery>,
     InBody(b, _claim): InBody<KeysRequest, KEYS_BODY_MAX>,
 ) -> Result<Json<KeysChangeDetails>, ApiError> {
-    let add = b.keys.into_iter().map(|key| (key.into(), None)).collect();
-    let replacement =
-        KeysChange { add, replaces: true, force, dry_run, restores, ..KeysChange::default() };
+    let keys = b.keys.into_iter().map(NewKey::from);
+    let replacement = KeysChange { replaces: true, force, dry_run, restores, ..addition(keys) };
     change(&caller, &node, group, replacement).await
+}
+
+/// The change that adds these keys.
+fn addition(keys: impl IntoIterator<Item = NewKey>) -> KeysChange {
+    let mut change = KeysChange::default();
+    for NewKey { key, weight, value, pool } in keys {
+        let key = KeyName::from(key);
+        change.values.extend(value.map(|value| (key.clone(), value.into())));
+        change.pools.extend(pool.map(|pool| (key.clone(), pool.into())));
+        change.add.insert(key, weight);
+    }
+    change
 }
 
 async fn change<B: Backend>(
@@ -155,6 +165,9 @@ async fn change<B: Backend>(
     group: String,
     change: KeysChange,
 ) -> Result<Json<KeysChangeDetails>, ApiError> {
+    if !change.values.is_empty() || !change.pools.is_empty() {
+        require_values_and_pools(node)?;
+    }
     let restores = change.restores;
     let v = send_audited(caller, node, group, change).await?;
     let keys = v.returned.into_iter().map(removed_key).collect();
@@ -178,6 +191,11 @@ async fn change<B: Backend>(
         removed_kept: v.keeps_removed,
         restored,
         not_restored,
+        changed: names(v.changed.first),
+        changed_count: Some(v.changed.count).filter(|count| *count > 0),
+        moved: names(v.moved.first),
+        moved_count: Some(v.moved.count).filter(|count| *count > 0),
+        needs_force: v.needs_force,
     }))
 }
 
@@ -213,6 +231,8 @@ fn describe_for_audit(v: &core::KeysChangeView, restores: bool) -> Option<String
     let parts = [
         ("removed", &v.removed),
         (if restores { "restored" } else { "added without restoring" }, &returned),
+        ("changed the value of", &v.changed),
+        ("changed the pool of", &v.moved),
         ("suspended", &v.suspended),
         ("resumed", &v.resumed),
     ];
@@ -239,5 +259,11 @@ fn key_view(v: core::KeyView) -> KeyDetails {
         token: v.token.map(|token| token.0),
         offset: v.offset,
     };
-    KeyDetails { view, stall, suspended: v.suspended.map(convert::health::suspension) }
+    KeyDetails {
+        view,
+        stall,
+        suspended: v.suspended.map(convert::health::suspension),
+        value: v.value.map(String::from),
+        pool: v.pool.map(String::from),
+    }
 }

@@ -6,7 +6,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::request_group_as,
+    group_request::{request_group_as, require_values_and_pools},
     json::Json,
     limits::{LARGE_BODY_MAX, time_limits},
 };
@@ -14,7 +14,9 @@ use axum::{Extension, extract::State, http::StatusCode};
 use baton_api_types::{HeartbeatRequest, HeartbeatResponse, LeaveQuery, MetaQuery};
 use baton_coordinator::{
     command::{Command, Heartbeat, Leave, Request, Response},
-    types::ids::{AssignmentRevision, GroupId, Incarnation, InstanceId, MemberId, TopicName},
+    types::ids::{
+        AssignmentRevision, GroupId, Incarnation, InstanceId, MemberId, PoolName, TopicName,
+    },
     types::keys::keys_topic,
     types::state::ClientInfo,
     types::upcoming::Profile,
@@ -31,6 +33,7 @@ pub async fn heartbeat<B: Backend>(
     InBody(b, claim): InBody<HeartbeatRequest, LARGE_BODY_MAX>,
 ) -> Result<Json<HeartbeatResponse>, ApiError> {
     let capacity = b.capacity.map(check_capacity).transpose()?;
+    let pools = pools(&node, b.pools, b.keys)?;
     let (budget_ms, deadline) = time_limits(b.timeout_ms, b.wait_ms);
     let (group, member) = (GroupId::from(group), MemberId::from(member));
     let connection = connection.map(|Extension(c)| c);
@@ -63,7 +66,7 @@ pub async fn heartbeat<B: Backend>(
         leaving_ms: b.leaving_ms,
         give_up: convert::give_up(b.give_up),
         singleton: b.singleton,
-        profile: Profile { prepares: b.prepares, max_partitions: b.max_partitions },
+        profile: Profile { prepares: b.prepares, max_partitions: b.max_partitions, pools },
         hands_over: b.handing_over,
         prepared: convert::upcoming::reports(b.prepared),
         poll,
@@ -93,6 +96,19 @@ fn check_capacity(capacity: u64) -> Result<u32, ApiError> {
     u32::try_from(capacity).map_err(|_| {
         ApiError::invalid_field("capacity", format!("{capacity} is not in the range 0 to 1000000"))
     })
+}
+
+fn pools<B: Backend>(
+    node: &B,
+    names: Option<Vec<String>>,
+    keys: bool,
+) -> Result<BTreeSet<PoolName>, ApiError> {
+    let Some(names) = names else { return Ok(BTreeSet::new()) };
+    if names.is_empty() || !keys {
+        return Err(ApiError::invalid_field("pools", "it requires `keys`, and at least one name"));
+    }
+    require_values_and_pools(node)?;
+    Ok(names.into_iter().map(PoolName::from).collect())
 }
 
 /// Only a member that sets `keys` gets keys. Any other member would not know their names, and would

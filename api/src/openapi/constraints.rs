@@ -1,7 +1,7 @@
 //! What the Rust types do not say about their fields: ranges, lengths and patterns.
 
 use baton_coordinator::types::{
-    config::Setting, names::NAME_MAX, pause::PAUSE_MAX_MS, topics::WEIGHT_MAX,
+    config::Setting, keys::VALUE_MAX, names::NAME_MAX, pause::PAUSE_MAX_MS, topics::WEIGHT_MAX,
 };
 use serde_json::{Map, Value, json};
 
@@ -67,8 +67,10 @@ fn of_single_fields() -> Vec<(&'static str, &'static str, Value)> {
         ("KeysPatch", "remove/items", name()),
         ("KeysPatch", "resume/items", name()),
         ("KeysPatch", "suspend/items", name()),
-        ("KeysRequest", "keys/items", name()),
+        ("KeysRequest", "keys/items/anyOf/0", name()),
         ("NewKey", "key", name()),
+        ("NewKey", "pool", name()),
+        ("NewKey", "value", json!({"maxLength": VALUE_MAX})),
         ("NewKey", "weight", range(1, WEIGHT_MAX.into())),
         ("NodeView", "clock_offset_ms", json!({"format": null})),
         ("PauseRequest", "for_ms", range(1, PAUSE_MAX_MS)),

@@ -96,8 +96,10 @@ const NULLABLE: &str = "nullable";
 fn simplify(schema: &mut Value) {
     let Some(schema) = schema.as_object_mut() else { return };
     schema.remove("default");
-    if let Some(Value::Array(mut options)) = schema.remove("anyOf") {
-        assert_eq!(options[1..], [json!({"type": "null"})], "only an Option has alternatives");
+    let is_option = |choices: &Value| choices[1] == json!({"type": "null"});
+    if schema.get("anyOf").is_some_and(is_option)
+        && let Some(Value::Array(mut options)) = schema.remove("anyOf")
+    {
         schema.append(options[0].as_object_mut().expect("a schema is an object"));
         schema.insert(NULLABLE.into(), true.into());
     }

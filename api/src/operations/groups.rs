@@ -306,6 +306,7 @@ impl<B: Backend> Operation<B> {
                  `members_needed`, or has status 503 until a minute has been measured.",
                 ),
                 optional("key", Type::Text, "List only this key in `largest`."),
+                optional("pool", Type::Text, "Count only the keys and members of this pool."),
             ],
         },
         Operation {

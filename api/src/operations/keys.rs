@@ -13,9 +13,10 @@ const LIMIT: Parameter =
 const RESTORE: Parameter = optional(
     "restore",
     Type::Boolean,
-    "By default, keys that were removed within the last day get their offsets, weights and \
-     suspensions back. With `false`, they start fresh.",
+    "By default, keys that were removed within the last day get their offsets, weights, values, \
+     pools and suspensions back. With `false`, they start fresh.",
 );
+const DRY_RUN: Parameter = optional("dry_run", Type::Boolean, "Only report what would change.");
 
 impl<B: Backend> Operation<B> {
     pub(super) const KEYS: &'static [Operation<B>] = &[
@@ -68,10 +69,19 @@ impl<B: Backend> Operation<B> {
             path: "/v1/groups/{group}/keys",
             role: Some(Member),
             handler: |method, _| on(method, keys::patch::<B>),
-            summary: "Add, remove, reweight, suspend and resume keys. Creates the group if needed",
+            summary: "Add, remove, change, suspend and resume keys. Creates the group if needed",
             body: Some("KeysPatch"),
             response: Json("KeysChangeResponse"),
-            query: &[RESTORE, optional("min_meta_revision", Type::Count, "Has no effect.")],
+            query: &[
+                optional(
+                    "force",
+                    Type::Boolean,
+                    "Allow moving a key with an owner to a pool without members.",
+                ),
+                DRY_RUN,
+                RESTORE,
+                optional("min_meta_revision", Type::Count, "Has no effect."),
+            ],
         },
         Operation {
             method: "put",
@@ -82,8 +92,13 @@ impl<B: Backend> Operation<B> {
             body: Some("KeysRequest"),
             response: Json("KeysChangeResponse"),
             query: &[
-                optional("force", Type::Boolean, "Allow removing more than half of the keys."),
-                optional("dry_run", Type::Boolean, "Only report what would change."),
+                optional(
+                    "force",
+                    Type::Boolean,
+                    "Allow removing more than half of the keys or changing their values, and \
+                     moving a key with an owner to a pool without members.",
+                ),
+                DRY_RUN,
                 RESTORE,
             ],
         },

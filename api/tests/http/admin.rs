@@ -131,6 +131,7 @@ async fn a_classic_group_is_described_with_generation_and_protocol() {
         partitions: vec![],
         keys: Default::default(),
         unplaced: Default::default(),
+        unserved_pools: Default::default(),
         health: Default::default(),
     };
     let fake = Fake::default().respond(Ok(Response::Group(Box::new(group))));
@@ -182,6 +183,7 @@ pub fn group_view() -> GroupView {
         }],
         keys: Default::default(),
         unplaced: Default::default(),
+        unserved_pools: Default::default(),
         health: Default::default(),
     }
 }

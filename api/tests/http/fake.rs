@@ -424,6 +424,7 @@ pub fn heartbeat() -> Value {
 pub fn heartbeat_view() -> HeartbeatView {
     HeartbeatView {
         member: "m".into(),
+        values: Default::default(),
         member_epoch: 7,
         group_epoch: 8,
         member_state: MemberState::UnreleasedPartitions,

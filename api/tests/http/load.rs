@@ -44,7 +44,10 @@ async fn load_of_a_group_is_translated() {
         problems: vec![LoadProblem { kind: LoadProblemKind::ClientsAssign, detail: "why".into() }],
     };
     let (reply, command) = get("?per_member=0.25", Ok(view)).await;
-    assert_eq!((reply.status, command), (200, Command::Load { per_member: Some(0.25), key: None }));
+    assert_eq!(
+        (reply.status, command),
+        (200, Command::Load { per_member: Some(0.25), key: None, pool: None })
+    );
     let expected = json!({
         "unit": "cpu", "total": 0.5, "members_needed": 2,
         "members": [{
@@ -82,7 +85,7 @@ async fn wrong_load_per_member_is_refused() {
     // The coordinator checks the range.
     let invalid = GroupError::Invalid { field: "per_member".into(), detail: "not above 0".into() };
     let (reply, command) = get("?per_member=-1", Err(invalid)).await;
-    assert_eq!(command, Command::Load { per_member: Some(-1.0), key: None });
+    assert_eq!(command, Command::Load { per_member: Some(-1.0), key: None, pool: None });
     assert!(reply.problem(code::INVALID_FIELD).detail.contains("per_member"));
 }
 

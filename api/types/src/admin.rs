@@ -10,6 +10,7 @@ use crate::{
     null_as_default,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Body of `PUT /v1/topics/{topic}`, which creates a topic or adds partitions to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,6 +202,10 @@ pub struct GroupView {
     /// if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unplaced: Option<u64>,
+    /// The number of keys in each pool that no member serves; absent if there are none, or if no
+    /// member subscribes to keys.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unserved_pools: BTreeMap<String, u64>,
     /// Partitions that removed members may still use.
     pub holds: Vec<HoldView>,
     /// Members that are delaying the rebalance or have stopped sending heartbeats.
@@ -293,6 +298,9 @@ pub struct MemberView {
     /// The maximum number of partitions the member accepts; absent if there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_partitions: Option<u32>,
+    /// The pools that the member serves; absent if it has named none, and so serves `default`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pools: Vec<String>,
     /// The process is shutting down and keeps working until its partitions' next owners are
     /// prepared.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -72,6 +72,10 @@ pub struct BackupKey {
     pub offset: Option<BackupOffset>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspended: Option<BackupSuspension>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
 }
 
 /// A manual suspension.

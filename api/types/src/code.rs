@@ -89,6 +89,9 @@ codes! {
     TOO_MANY_KEYS_REMOVED 409 false
         "The replacement would remove more than half of the keys"
         "Check that the list is complete. If it is, retry with force=true."
+    FORCE_REQUIRED 409 false
+        "The change would restart most keys, or move a working key to a pool without members"
+        "Check the values and pools. If they are right, retry with force=true."
     FENCED_MEMBER_EPOCH 409 false
         "The member epoch is not valid"
         "Stop using all partitions, then join with member_epoch 0."

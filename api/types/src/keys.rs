@@ -3,7 +3,7 @@
 use crate::{OwnerState, StallView, Suspension};
 use serde::{
     Deserialize, Deserializer, Serialize,
-    de::{self, SeqAccess, Visitor},
+    de::{self, MapAccess, SeqAccess, Visitor, value::MapAccessDeserializer},
 };
 use std::{fmt, marker::PhantomData};
 
@@ -17,7 +17,7 @@ pub const KEYS_MAX: usize = 100_000;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct KeysPatch {
-    /// Keys to add. For an existing key, only the weight is updated, if given.
+    /// Keys to add. For an existing key, only the given fields change.
     #[serde(default, deserialize_with = "limited_or_null")]
     pub add: Vec<NewKey>,
     /// Keys to remove. They can be restored for a day. Unknown keys are ignored.
@@ -45,6 +45,69 @@ pub struct NewKey {
     /// The load of the key relative to the others; 1 if never set. Used by the `weighted` assignor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight: Option<u32>,
+    /// Configuration for the key's owner, such as a URL: at most 1,024 bytes, without control
+    /// characters other than tabs and line ends. A new value restarts the key, and an empty one
+    /// removes the value. Every reader of the group sees it, so it must not contain secrets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// Only members that serve this pool get the key; `default` if never set. 1 to 249 letters,
+    /// digits, `.`, `_` and `-`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
+}
+
+impl NewKey {
+    /// A key that leaves its weight, value and pool as they are.
+    pub fn named(key: impl Into<String>) -> NewKey {
+        NewKey { key: key.into(), ..NewKey::default() }
+    }
+}
+
+/// A key in a list: its name, or an object that can also set its weight, value and pool.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
+#[serde(untagged)]
+pub enum ListedKey {
+    Name(String),
+    Object(NewKey),
+}
+
+impl From<NewKey> for ListedKey {
+    fn from(new: NewKey) -> ListedKey {
+        match new {
+            NewKey { key, weight: None, value: None, pool: None } => ListedKey::Name(key),
+            new => ListedKey::Object(new),
+        }
+    }
+}
+
+impl From<ListedKey> for NewKey {
+    fn from(listed: ListedKey) -> NewKey {
+        match listed {
+            ListedKey::Name(key) => NewKey::named(key),
+            ListedKey::Object(new) => new,
+        }
+    }
+}
+
+// The derived code would buffer each item, and hide what is wrong with an object.
+impl<'de> Deserialize<'de> for ListedKey {
+    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<ListedKey, D::Error> {
+        struct Item;
+        impl<'de> Visitor<'de> for Item {
+            type Value = ListedKey;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a string or an object")
+            }
+            fn visit_str<E: de::Error>(self, name: &str) -> Result<ListedKey, E> {
+                Ok(ListedKey::Name(name.into()))
+            }
+            fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<ListedKey, A::Error> {
+                NewKey::deserialize(MapAccessDeserializer::new(fields)).map(ListedKey::Object)
+            }
+        }
+        d.deserialize_any(Item)
+    }
 }
 
 /// Body of `PUT /v1/groups/{group}/keys`, which replaces all keys at once.
@@ -52,16 +115,18 @@ pub struct NewKey {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct KeysRequest {
-    /// All keys of the group. Existing keys keep their owners, weights and offsets.
+    /// All keys of the group. Existing keys keep their owners and offsets, and whatever their
+    /// items leave out.
     #[serde(deserialize_with = "limited")]
-    pub keys: Vec<String>,
+    pub keys: Vec<ListedKey>,
 }
 
 /// Query of `PUT /v1/groups/{group}/keys`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetKeysQuery {
-    /// Allows the request to remove more than half of the keys.
+    /// Allows the request to remove more than half of the keys or to change their values, and to
+    /// move a key with an owner to a pool without members.
     #[serde(default)]
     pub force: bool,
     /// Only reports what would change.
@@ -76,6 +141,12 @@ pub struct SetKeysQuery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PatchKeysQuery {
+    /// Allows the request to move a key with an owner to a pool without members.
+    #[serde(default)]
+    pub force: bool,
+    /// Only reports what would change.
+    #[serde(default)]
+    pub dry_run: bool,
     /// Added keys get back what they had when they were removed.
     #[serde(default = "restores_by_default")]
     pub restore: bool,
@@ -135,6 +206,21 @@ pub struct KeysChangeDetails {
     /// there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_restored: Option<RemovedKeys>,
+    /// The existing keys whose value changed, up to the list limit; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changed: Vec<String>,
+    /// Number of existing keys whose value changed; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed_count: Option<u64>,
+    /// The existing keys whose pool changed, up to the list limit; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub moved: Vec<String>,
+    /// Number of existing keys whose pool changed; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_count: Option<u64>,
+    /// In a dry run, why the change would fail with FORCE_REQUIRED; absent if it would not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needs_force: Option<String>,
 }
 
 /// Keys as they were when they were removed.
@@ -243,6 +329,12 @@ pub struct KeyDetails {
     /// Set while the key is suspended. Its last owner has stopped once `state` is `free`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspended: Option<Suspension>,
+    /// The key's value; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// The key's pool; absent for the default pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
 }
 
 /// Query of `GET /v1/groups/{group}/routes`.

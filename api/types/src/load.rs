@@ -54,6 +54,8 @@ pub struct LoadQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_member: Option<f64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
 

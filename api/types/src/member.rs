@@ -109,6 +109,10 @@ pub struct HeartbeatRequest {
     /// for stay unowned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_partitions: Option<u32>,
+    /// Join only: the member gets keys of these 1 to 100 pools, instead of the pool `default`.
+    /// Requires `keys`. If the join is refused, do not retry without this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pools: Option<Vec<String>>,
     /// The preparations that have finished since the last accepted heartbeat, at most 1,000.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub prepared: Vec<Prepared>,
@@ -303,6 +307,10 @@ pub struct AssignedPartition {
     pub key: Option<String>,
     /// Fencing token; increases with every grant, below 2^53.
     pub token: u64,
+    /// The key's value, which is fixed for this token. Absent if the key has none, or if the
+    /// assignment of the request's `assignment_revision` already had this token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
 }
 
 /// Query of `DELETE /v1/groups/{group}/members/{member}`; the response has status 204.

@@ -32,6 +32,10 @@ pub struct UpcomingPartition {
     /// The `address` of the member that works on the partition, to copy state from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
+    /// The key's value. Prepared state is valid only for a grant with this value. Absent if the key
+    /// has none, or if the assignment of the request's `assignment_revision` already had this id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
 }
 
 /// A finished preparation.

@@ -9,6 +9,7 @@ mod group;
 mod history;
 mod incarnations;
 mod inheritance;
+mod key_options;
 mod keys;
 mod upcoming;
 mod waivers;
@@ -98,6 +99,7 @@ pub struct StateChecker {
     batches: BatchChecker,
     history: history::HistoryChecker,
     keys: keys::KeyChecker,
+    key_options: key_options::KeyOptionsChecker,
     upcoming: upcoming::UpcomingChecker,
 }
 
@@ -248,6 +250,7 @@ impl StateChecker {
             if let Some(g) = &slot {
                 self.waive(b, r, g, force);
                 self.inheritance.check_record(&b.group, r, g)?;
+                self.key_options.check_record(&b.group, r, g)?;
             }
             let before = slot.clone().filter(|_| r.is_target());
             if let Err(broken) = apply_record(&mut slot, r, &mut 0) {
@@ -263,6 +266,7 @@ impl StateChecker {
             }
         }
         slot.iter().try_for_each(|g| self.inheritance.check_key_offsets(&b.group, g))?;
+        slot.iter().try_for_each(|g| self.key_options.check_group(&b.group, g))?;
         self.groups.insert(b.group.clone(), slot);
         Ok(())
     }
@@ -441,7 +445,7 @@ impl StateChecker {
                     v.member, t.0
                 ),
             ),
-            None => self.keys.check_response(v),
+            None => self.keys.check_response(v).and(self.key_options.check_response(v)),
         }
     }
 

@@ -289,7 +289,7 @@ impl HttpMember {
                     subscribed_regex: Some(regex.unwrap_or_default()),
                     owned: Some(BTreeSet::new()),
                     assignment_revision: revision,
-                    profile: self.upcoming.profile,
+                    profile: self.upcoming.profile.clone(),
                     ..Heartbeat::default()
                 }))
             }

@@ -106,6 +106,8 @@ pub struct FaultPlan {
     pub deployments: bool,
     /// Changes of the first group's keys.
     pub keys: u64,
+    /// Keys have values and pools, and members serve pools.
+    pub key_options: bool,
     /// Most HTTP members prepare partitions, and some have a maximum.
     pub warm: bool,
     /// The takeover timeout of all groups. 0: none.
@@ -182,6 +184,7 @@ impl FaultPlan {
             small_steps: r.pct(30),
             deployments: r.pct(40),
             keys: 0,
+            key_options: false,
             warm: false,
             takeover_ms: 0,
             by_load: false,
@@ -242,6 +245,8 @@ pub const CLIENT_FAULTS: &[&str] = &[
 /// What else must occur in every batch: workload, faults of single messages, and consequences.
 pub const REQUIRED_EVENTS: &[&str] = &[
     "old join after a subscription change",
+    "value of an owned key changed",
+    "pool of an owned key changed",
     "session changes while a member is slow",
     "member removed after its session was lowered",
     "administrator removes a member",

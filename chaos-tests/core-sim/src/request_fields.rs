@@ -48,14 +48,14 @@ fields! {
         rebalance_timeout_ms subscribed_topics subscribed_regex assignor owned assignment_revision
         wait_ms obeys_taken leaving_ms give_up singleton profile hands_over prepared poll load
         stalled / skip client;
-    Profile: prepares max_partitions;
+    Profile: prepares max_partitions pools;
     Leave: member incarnation assignment_revision is_static;
     CommitMember: member incarnation commit_seq;
     // Every offset has a partition.
     CommitOffset: token offset / skip partition metadata leader_epoch;
     TicketOrder: valid_for_ms replaces;
     Drain: members racks draining;
-    KeysChange: add remove replaces force dry_run suspend resume restores
+    KeysChange: add remove replaces force dry_run suspend resume restores values pools
         / skip reason suspended_at_ms;
     // Only nodes set `streams`.
     ConsumerHeartbeat: version member made_id epoch instance_id rack rebalance_timeout_ms

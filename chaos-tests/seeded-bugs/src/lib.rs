@@ -215,6 +215,18 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Core(&["epochs", "complete"]),
     },
     SeededBug {
+        number: 226,
+        what: "a key keeps its grant when its value changes",
+        rule: 51,
+        found_by: Core(&["fixed-value"]),
+    },
+    SeededBug {
+        number: 227,
+        what: "an outdated target grants a key outside its pool",
+        rule: 51,
+        found_by: Core(&["in-pool"]),
+    },
+    SeededBug {
         number: 206,
         what: "a removed key loses its number while it has an owner",
         rule: 42,

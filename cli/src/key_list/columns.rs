@@ -1,11 +1,21 @@
-//! Chooses the column of a table or a CSV file that has the keys.
+//! Chooses the columns of a table or a CSV file that have the keys and their details.
 
-use super::KeyList;
+use super::{KeyList, ListOptions};
+use baton_api_types::NewKey;
 
 #[derive(Clone)]
 pub struct Row {
     pub line: usize,
     pub cells: Vec<String>,
+}
+
+/// The positions of the chosen columns.
+#[derive(Clone, Copy)]
+pub struct Columns {
+    pub key: usize,
+    value: Option<usize>,
+    pool: Option<usize>,
+    weight: Option<usize>,
 }
 
 pub fn is_usual_header(cell: &str) -> bool {
@@ -25,8 +35,20 @@ impl Row {
         (0..self.cells.len()).filter(|i| self.cells[*i].trim().to_lowercase() == name).collect()
     }
 
-    /// The position of the column that `--column` selects in this first row.
-    pub fn select(&self, column: Option<&str>) -> Result<usize, String> {
+    /// The columns that the options select in this first row.
+    pub fn select(&self, options: &ListOptions) -> Result<Columns, String> {
+        let optional = |option, column: &Option<String>| {
+            column.as_deref().map(|column| self.locate(option, Some(column))).transpose()
+        };
+        Ok(Columns {
+            key: self.locate("--column", options.column.as_deref())?,
+            value: optional("--value-column", &options.value_column)?,
+            pool: optional("--pool-column", &options.pool_column)?,
+            weight: optional("--weight-column", &options.weight_column)?,
+        })
+    }
+
+    fn locate(&self, option: &str, column: Option<&str>) -> Result<usize, String> {
         let width = self.cells.len();
         let problem = match column.map(|name| (name, name.parse::<usize>())) {
             None if width == 1 => return Ok(0),
@@ -40,15 +62,16 @@ impl Row {
             },
         };
         Err(format!(
-            "line {}: {problem}. The row has: {:.200}. Pass --column with a unique header, or with \
+            "line {}: {problem}. The row has: {:.200}. Pass {option} with a unique header, or with \
              a number from 1 if there is no header",
             self.line,
             self.cells.join(", ")
         ))
     }
 
-    /// Adds the name at `position`, if this row has as many columns as the `first`.
-    pub fn add_to(&self, list: &mut KeyList, first: &Row, position: usize) -> Result<(), String> {
+    /// Adds the key, if this row has as many columns as the `first`.
+    pub fn add_to(&self, list: &mut KeyList, first: &Row, columns: Columns) -> Result<(), String> {
+        let position = columns.key;
         let (line, width, expected) = (self.line, self.cells.len(), first.cells.len());
         if self.is_blank() {
             Ok(())
@@ -62,7 +85,26 @@ impl Row {
         } else if self.cells[position].trim().is_empty() {
             Err(format!("line {line}: column {} is empty; fill it or delete the row", position + 1))
         } else {
-            list.add(line, &self.cells[position])
+            list.add(line, self.to_key(columns)?)
         }
+    }
+
+    fn to_key(&self, columns: Columns) -> Result<NewKey, String> {
+        let cell_or = |position: usize, default| match self.cells[position].trim() {
+            "" => default,
+            text => text,
+        };
+        let parse_weight = |position| {
+            let text = cell_or(position, "1");
+            text.parse().map_err(|_| {
+                format!("line {}: the weight {text:.40?} is not a whole number", self.line)
+            })
+        };
+        Ok(NewKey {
+            key: self.cells[columns.key].clone(),
+            weight: columns.weight.map(parse_weight).transpose()?,
+            value: columns.value.map(|position| self.cells[position].clone()),
+            pool: columns.pool.map(|position| cell_or(position, "default").into()),
+        })
     }
 }

@@ -1,7 +1,7 @@
 //! CSV from databases and spreadsheets.
 
 use super::{
-    KeyList,
+    KeyList, ListOptions,
     columns::{Row, is_usual_header},
 };
 use crate::text::shell_word;
@@ -14,7 +14,8 @@ const NO_SEPARATOR: u8 = 0xff;
 /// The number of rows that are searched for the header and the separator.
 const SAMPLE: usize = 50;
 
-pub fn read(text: &str, column: Option<&str>, list: &mut KeyList) -> Result<(), String> {
+pub fn read(text: &str, options: &ListOptions, list: &mut KeyList) -> Result<(), String> {
+    let column = options.column.as_deref();
     // Excel's way to declare the separator.
     let (text, declared) = match text.as_bytes() {
         [b's', b'e', b'p', b'=', separator, b'\n', ..] => (&text[5..], Some(*separator)),
@@ -30,23 +31,23 @@ pub fn read(text: &str, column: Option<&str>, list: &mut KeyList) -> Result<(), 
     let titles = header.map_or(0, |(_, titles)| titles);
     let mut rows = split(text, separator).skip(titles);
     let Some(first) = rows.next().transpose()? else { return Ok(()) };
-    let position = first.select(column)?;
+    let columns = first.select(options)?;
     if titles > 0 {
         list.warnings.push(format!("skipped the rows above the header in line {}", first.line));
     }
     if name.is_none() {
-        let (line, cell) = (first.line, &first.cells[position]);
+        let (line, cell) = (first.line, &first.cells[columns.key]);
         let advice = format!(
             "If it is a header, pass --column {}; if not, pass --column {}",
             shell_word(cell),
-            position + 1
+            columns.key + 1
         );
         if column.is_none() && is_usual_header(cell) {
             return Err(format!("line {line}: {cell:?} could be a header or a key. {advice}"));
         } else if column.is_none() || is_usual_header(cell) {
             list.warnings.push(format!("{cell:?} in line {line} is read as a key. {advice}"));
         }
-        first.add_to(list, &first, position)?;
+        first.add_to(list, &first, columns)?;
     }
     let mut has_warned = false;
     rows.try_for_each(|row| {
@@ -62,7 +63,7 @@ pub fn read(text: &str, column: Option<&str>, list: &mut KeyList) -> Result<(), 
         if name.is_some() && row.cells.len() > 1 && row.cells == first.cells {
             return Err(format!("line {}: the header is repeated; delete this line", row.line));
         }
-        row.add_to(list, &first, position)
+        row.add_to(list, &first, columns)
     })
 }
 

@@ -1,6 +1,6 @@
 //! psql's tables: aligned with any border and line style, or unaligned with a footer.
 
-use super::{AS_LINES, KeyList, columns::Row};
+use super::{AS_LINES, KeyList, ListOptions, columns::Row};
 
 const BARS: [char; 3] = ['|', '│', '║'];
 const DASHES: [char; 3] = ['-', '─', '═'];
@@ -80,7 +80,7 @@ impl Layout<'_> {
     }
 }
 
-pub fn read(text: &str, column: Option<&str>, list: &mut KeyList) -> Result<(), String> {
+pub fn read(text: &str, options: &ListOptions, list: &mut KeyList) -> Result<(), String> {
     let Some(layout) = find_layout(text) else {
         return Err("line 1: expected a table with a header; run psql without -x and -t".into());
     };
@@ -88,7 +88,7 @@ pub fn read(text: &str, column: Option<&str>, list: &mut KeyList) -> Result<(), 
         return Err(format!("line {}: the columns have no borders; use psql --csv", layout.line));
     }
     let header = layout.split(layout.line, layout.header)?;
-    let position = header.select(column)?;
+    let columns = header.select(options)?;
     let mut lines = (1..).zip(text.lines()).skip(layout.line + usize::from(layout.rule.is_some()));
     let mut rows = 0;
     for (line, text) in lines.by_ref() {
@@ -103,7 +103,7 @@ pub fn read(text: &str, column: Option<&str>, list: &mut KeyList) -> Result<(), 
             None if layout.is_boxed() && is_rule(text) => {}
             None if text.is_empty() && layout.rule.is_some() => break,
             None => {
-                layout.split(line, text)?.add_to(list, &header, position)?;
+                layout.split(line, text)?.add_to(list, &header, columns)?;
                 rows += 1;
             }
         }

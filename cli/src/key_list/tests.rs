@@ -31,7 +31,7 @@ const NAMES: [&str; 4] = ["Cato, Inc.", "acme", "say \"hi\"", "注文 | c++"];
 fn read(bytes: &[u8], option: &str) -> Result<KeyList, String> {
     let format = <Format as clap::ValueEnum>::from_str(option, false).ok();
     let column = (format.is_none() && !option.is_empty()).then(|| option.into());
-    parse(bytes, &ListOptions { format, column })
+    parse(bytes, &ListOptions { format, column, ..ListOptions::default() })
 }
 
 fn assert_in_every_encoding(text: &str, option: &str, names: &[&str]) {
@@ -165,4 +165,47 @@ fn rows_between_stray_quotes_cause_a_warning() {
     let warnings = |text: &str| read(text.as_bytes(), "Name").unwrap().warnings.concat();
     assert!(warnings("Name,N\na,\"5 inch\nb,y\nc,6\"\nd,z").starts_with("line 2: a quoted"));
     assert_eq!(warnings("Name,N\na,\"two\nlines\"\nd,z"), "");
+}
+
+fn read_details(text: &str) -> Result<Vec<NewKey>, String> {
+    let options = ListOptions {
+        column: Some("name".into()),
+        value_column: Some("url".into()),
+        pool_column: Some("region".into()),
+        weight_column: Some("size".into()),
+        format: None,
+    };
+    parse(text.as_bytes(), &options).map(KeyList::into_keys)
+}
+
+#[test]
+fn columns_and_objects_carry_values_pools_and_weights() {
+    let key = |key: &str, value: &str, pool: &str, weight| NewKey {
+        key: key.into(),
+        value: Some(value.into()),
+        pool: Some(pool.into()),
+        weight: Some(weight),
+    };
+    let expected = [key("acme", "https://a/?x=1,2", "eu", 3), key("bolt", "", "default", 1)];
+    for text in [
+        "size,name,url,region\n3,acme,\"https://a/?x=1,2\",eu\n,bolt,,\n,bolt,,\n",
+        "name|url|region|size\nacme|https://a/?x=1,2|eu|3\nbolt|||\n(2 rows)\n",
+    ] {
+        assert_eq!(read_details(text).unwrap(), expected, "{text}");
+    }
+    let json =
+        br#"["bolt", {"key": "acme", "value": "https://a/?x=1,2", "pool": "eu", "weight": 3}]"#;
+    assert_eq!(read(json, "").unwrap().into_keys(), [expected[0].clone(), NewKey::named("bolt")]);
+}
+
+#[test]
+fn doubtful_details_are_refused_with_their_line() {
+    for (text, problem) in [
+        ("name,url,region,size\na,x,eu,1\na,y,eu,1\n", "line 3: \"a\" has another value"),
+        ("name,url,region,size\na,x,eu,1.5\n", "line 2: the weight \"1.5\""),
+        ("name,link,region,size\na,x,eu,1\n", "Pass --value-column"),
+    ] {
+        let error = read_details(text).unwrap_err();
+        assert!(error.contains(problem), "{error}");
+    }
 }

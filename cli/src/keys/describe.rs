@@ -112,6 +112,8 @@ impl Description<'_> {
         let facts = [
             ("Key", Some(k.key.clone())),
             ("Group", Some(self.group.into())),
+            ("Value", self.key.value.clone()),
+            ("Pool", self.key.pool.clone()),
             ("State", Some(self.describe_state())),
             ("Last error", error),
             ("Owner", Some(k.member_id.clone().unwrap_or("none".into()))),

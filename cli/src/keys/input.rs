@@ -7,18 +7,19 @@ use crate::{
     output::print_error,
     text::printable,
 };
+use baton_api_types::NewKey;
 use std::{fs::File, io::Read, path::Path};
 
 /// Twice the size of the longest list in UTF-16.
 const INPUT_MAX: u64 = 128 << 20;
 
-/// The names that are to become the group's keys.
+/// What is to become the group's keys.
 pub fn read(
     api: &Api,
     group: &str,
     file: &Path,
     options: &ListOptions,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<NewKey>, Failure> {
     if options.column.is_some() && matches!(options.format, Some(Format::Lines | Format::Json)) {
         return Err(Failure::usage("--column applies only to the formats csv and table"));
     }
@@ -48,5 +49,5 @@ pub fn read(
     for warning in &list.warnings {
         print_error(&format!("warning: {}", printable(warning)));
     }
-    Ok(list.names.into_keys().collect())
+    Ok(list.into_keys())
 }

@@ -1,8 +1,8 @@
 //! The Rust worker of `clients/scenarios`, whose README describes what it prints.
 
 use baton_client::{
-    Admin, Builder, Error, Guard, KeyHash, ListenerError, Lost, Member, NotOwner, Offset, Router,
-    Service, Upcoming,
+    Admin, Builder, Error, Guard, KeyHash, KeySpec, ListenerError, Lost, Member, NotOwner, Offset,
+    Router, Service, Upcoming,
 };
 use futures_util::future::try_join_all;
 use std::{
@@ -105,7 +105,16 @@ async fn run() -> Result<(), Error> {
 async fn change_keys(change: &str) -> Result<(), Error> {
     let words: Vec<&str> = change.split(':').collect();
     let admin = Admin::from_env()?.restore_keys(!change.ends_with(":fresh"));
+    let acme = |value: &str| KeySpec { value: Some(value.into()), ..KeySpec::named("acme") };
     let result = match words[..] {
+        [group, "add-spec"] => {
+            let key = KeySpec { pool: Some("eu".into()), weight: Some(2), ..acme("red") };
+            admin.add_key_specs(group, [key], true).await.map(|details| details.change)
+        }
+        [group, "replace-spec"] => {
+            let keys = [acme("blue"), KeySpec::named("bolt")];
+            admin.replace_key_specs(group, keys, true).await.map(|details| details.change)
+        }
         [group, "add", ..] => admin.add_keys(group, ["acme"], None).await,
         [group, "remove", ..] => admin.remove_keys(group, ["acme"]).await,
         [group, "replace", ..] => admin.replace_keys(group, ["acme", "bolt"], false).await,
@@ -167,6 +176,7 @@ fn configure() -> Builder<()> {
     builder = set(builder, variable::<String>("RACK"), Builder::rack);
     builder = set(builder, variable::<String>("ADDRESS"), Builder::address);
     builder = set(builder, variable::<String>("ASSIGNOR"), Builder::assignor);
+    builder = set(builder, variable::<String>("POOLS"), |b, names| b.pools(names.split(' ')));
     builder = set(builder, variable("MAX_PARTITIONS"), Builder::max_partitions);
     builder = set(builder, variable("PREPARE_CONCURRENCY"), Builder::prepare_concurrency);
     builder = set(builder, milliseconds("MAX_BACKOFF_MS"), Builder::max_backoff);
@@ -200,6 +210,9 @@ async fn prepare(upcoming: Upcoming) -> Result<State, ListenerError> {
     let kind = if upcoming.is_standby() { "standby" } else { "move" };
     let [source, key] = [upcoming.source(), upcoming.key()].map(|text| text.unwrap_or("none"));
     println!("prepare {partition} {kind} {source} {key}");
+    if let Some(value) = upcoming.value() {
+        println!("next {key} {value}");
+    }
     if Path::new("broken").exists() {
         return Err("the snapshot is missing".into());
     }
@@ -214,6 +227,9 @@ async fn work_warm(guard: Guard, mut state: State) -> Result<(), ListenerError> 
     state.is_used = true;
     println!("start {} {}", state.partition, guard.token());
     println!("state {} {} {}", state.partition, state.size, journal_size());
+    if let Some((key, value)) = guard.key().zip(guard.value()) {
+        println!("value {key} {value}");
+    }
     repeat(&guard, interval()).await
 }
 

@@ -6,7 +6,10 @@ use crate::{
     error::Error,
     http::{HttpClient, Reply, escape},
 };
-use baton_api_types::{KeyView, KeysChangeResponse, KeysPatch, KeysRequest, NewKey, Page};
+use baton_api_types::{
+    KeyDetails, KeyView, KeysChangeDetails, KeysChangeResponse, KeysPatch, KeysRequest, ListedKey,
+    NewKey, Page,
+};
 use hyper::Method;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -47,7 +50,8 @@ impl Admin {
         Admin { http, restores_keys: true }
     }
     /// Returns a client that adds keys in this way. By default, a key that was removed within the
-    /// last day gets its offset, weight and suspension back. With `false`, it starts fresh.
+    /// last day gets its offset, value, pool, weight and suspension back. With `false`, it starts
+    /// fresh.
     #[must_use]
     pub fn restore_keys(&self, restore: bool) -> Admin {
         Admin { restores_keys: restore, ..self.clone() }
@@ -102,9 +106,21 @@ impl Admin {
         names: impl IntoIterator<Item = S>,
         weight: Option<u32>,
     ) -> Result<KeysChangeResponse, Error> {
-        let add = names.into_iter().map(|key| NewKey { key: key.into(), weight }).collect();
+        let add = names.into_iter().map(|key| NewKey { weight, ..NewKey::named(key) }).collect();
         let body = json(&KeysPatch { add, ..KeysPatch::default() })?;
         self.change_keys(Method::PATCH, self.change_path(group), body).await
+    }
+    /// Like [`add_keys`](Self::add_keys), for keys with values, pools or weights. An existing key
+    /// keeps what its spec leaves out. Moving a working key to a pool without members needs `force`.
+    pub async fn add_key_specs(
+        &self,
+        group: &str,
+        keys: impl IntoIterator<Item = NewKey>,
+        force: bool,
+    ) -> Result<KeysChangeDetails, Error> {
+        let body = json(&KeysPatch { add: keys.into_iter().collect(), ..KeysPatch::default() })?;
+        let path = self.change_path(group) + if force { "&force=true" } else { "" };
+        self.change_keys(Method::PATCH, path, body).await
     }
     /// Removes keys. Their offsets are kept for a day, in case they return. Unknown names are
     /// ignored.
@@ -124,15 +140,31 @@ impl Admin {
         names: impl IntoIterator<Item = S>,
         force: bool,
     ) -> Result<KeysChangeResponse, Error> {
-        let body = json(&KeysRequest { keys: names.into_iter().map(Into::into).collect() })?;
+        let keys = names.into_iter().map(NewKey::named);
+        Ok(self.replace_key_specs(group, keys, force).await?.change)
+    }
+    /// Like [`replace_keys`](Self::replace_keys), for keys as in
+    /// [`add_key_specs`](Self::add_key_specs). Changing the values of more than half of the keys
+    /// needs `force` too.
+    pub async fn replace_key_specs(
+        &self,
+        group: &str,
+        keys: impl IntoIterator<Item = NewKey>,
+        force: bool,
+    ) -> Result<KeysChangeDetails, Error> {
+        let body = json(&KeysRequest { keys: keys.into_iter().map(ListedKey::from).collect() })?;
         self.change_keys(Method::PUT, format!("{}&force={force}", self.change_path(group)), body)
             .await
     }
     /// All keys with their owners, ordered by name.
     pub async fn list_keys(&self, group: &str) -> Result<Vec<KeyView>, Error> {
+        Ok(self.list_key_details(group).await?.into_iter().map(|key| key.view).collect())
+    }
+    /// Like [`list_keys`](Self::list_keys), with values, pools, failures and suspensions.
+    pub async fn list_key_details(&self, group: &str) -> Result<Vec<KeyDetails>, Error> {
         let (mut keys, mut path) = (Vec::new(), keys_path(group));
         loop {
-            let page: Page<KeyView> =
+            let page: Page<KeyDetails> =
                 read(&self.http.call(Method::GET, &path, None, TIMEOUT).await?)?;
             keys.extend(page.items);
             let Some(next) = page.next else { return Ok(keys) };
@@ -143,12 +175,12 @@ impl Admin {
     fn change_path(&self, group: &str) -> String {
         format!("{}?restore={}", keys_path(group), self.restores_keys)
     }
-    async fn change_keys(
+    async fn change_keys<T: DeserializeOwned>(
         &self,
         method: Method,
         path: String,
         body: Vec<u8>,
-    ) -> Result<KeysChangeResponse, Error> {
+    ) -> Result<T, Error> {
         read(&self.http.call_slowly(method, &path, body).await?)
     }
 }

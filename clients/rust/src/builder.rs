@@ -120,6 +120,12 @@ impl<L> Builder<L> {
         self.settings.join_options.keys = true;
         self
     }
+    /// Serves the keys of these pools, instead of those of the pool `default`. It needs
+    /// [`keys`](Self::keys).
+    pub fn pools<S: Into<String>>(mut self, pools: impl IntoIterator<Item = S>) -> Self {
+        self.settings.join_options.pools = Some(pools.into_iter().map(Into::into).collect());
+        self
+    }
     /// Makes the group's name its only key, so that the work runs in exactly one process. The member
     /// stops if the group has other keys.
     pub fn singleton(mut self) -> Self {

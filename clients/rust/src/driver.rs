@@ -398,7 +398,8 @@ impl MemberDriver {
                     for (partition, token) in &granted {
                         s.emit(Event::Granted { partition: partition.clone(), token: *token, at });
                     }
-                    let guards = s.table.grant(&granted, &self.key_names);
+                    let guards =
+                        s.table.grant(&granted, |x| self.key_names.get(x, self.machine.value(x)));
                     self.stalls.note_grants(&guards, self.join_options.prepares);
                     s.log.info(&format!("granted {}", list(&s.table.names(&granted))));
                     let _ = self.calls.send(ListenerCall::Assigned(guards));

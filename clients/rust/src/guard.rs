@@ -13,6 +13,7 @@ pub(crate) use table::Table;
 use crate::{
     clock::{self, Nanos},
     error::Error,
+    keys::Key,
     meter::{Meter, Metering},
     offsets::Offsets,
     partition::{Granted, Partition},
@@ -56,7 +57,7 @@ pub struct Guard {
 #[derive(Debug)]
 struct Cell {
     token: u64,
-    key: Option<Arc<str>>,
+    key: Option<Key>,
     /// Whether the member hands out guards: from the end of `on_assigned` to the start of
     /// `on_revoked`.
     open: AtomicBool,
@@ -81,7 +82,7 @@ struct Cell {
 }
 
 impl Cell {
-    fn new(token: u64, key: Option<Arc<str>>, cap: Nanos, stopped: bool) -> Arc<Cell> {
+    fn new(token: u64, key: Option<Key>, cap: Nanos, stopped: bool) -> Arc<Cell> {
         let meter = Meter::default();
         meter.start(clock::now());
         Arc::new(Cell {
@@ -184,7 +185,11 @@ impl Guard {
     }
     /// The name of the key. None for a partition of a topic.
     pub fn key(&self) -> Option<&str> {
-        self.cell.key.as_deref()
+        self.cell.key.as_ref().map(|key| &*key.name)
+    }
+    /// The key's value, if it has one. It is fixed for this grant: a change restarts the handler.
+    pub fn value(&self) -> Option<&str> {
+        self.cell.key.as_ref()?.value.as_deref()
     }
     /// The fencing token of the grant. It does not tell whether the grant is still valid.
     pub fn token(&self) -> u64 {

@@ -56,7 +56,10 @@ mod upcoming;
 pub mod work;
 
 pub use admin::Admin;
-pub use baton_api_types::{CommitResult, CommittedOffset, KeyHash, KeyView, KeysChangeResponse};
+pub use baton_api_types::{
+    CommitResult, CommittedOffset, KeyDetails, KeyHash, KeyView, KeysChangeDetails,
+    KeysChangeResponse, NewKey as KeySpec,
+};
 #[doc(hidden)]
 pub use baton_security::{decode_text, read_text};
 pub use builder::Builder;

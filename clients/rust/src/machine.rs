@@ -18,6 +18,7 @@ mod strain;
 #[cfg(test)]
 mod tests;
 mod upcoming;
+mod values;
 
 pub use assignment::by_topic;
 pub use effect::{Callback, Effect, StopReason};
@@ -32,6 +33,7 @@ use statements::Statements;
 use std::collections::{BTreeMap, VecDeque};
 use strain::Strain;
 use upcoming::Upcoming;
+use values::Values;
 
 /// Settings of a member.
 #[derive(Clone, Debug)]
@@ -157,6 +159,7 @@ pub struct MemberStateMachine {
     is_revoking: bool,
     statements: Statements,
     upcoming: Upcoming,
+    values: Values,
     /// Minimum delay of the next join.
     rejoin_after_ms: u64,
     effects: VecDeque<Effect>,
@@ -195,6 +198,7 @@ impl MemberStateMachine {
             is_revoking: false,
             statements: Statements::default(),
             upcoming: Upcoming::default(),
+            values: Values::default(),
             rejoin_after_ms: 0,
             effects: VecDeque::new(),
         }

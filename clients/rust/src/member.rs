@@ -116,6 +116,8 @@ fn validate(s: &Settings) -> Result<(), Error> {
         "the member id is empty"
     } else if s.config.topics.iter().any(|topic| topic == KEYS_TOPIC) {
         "@keys is not a topic: use the `keys` option"
+    } else if !s.join_options.has_valid_pools() {
+        "`pools` needs the `keys` option, and 1 to 100 names of letters, digits, '.', '_' and '-'"
     } else if s.stall_timeout.is_zero() || s.progress_timeout.is_some_and(|t| t.is_zero()) {
         "the stall timeout and the progress timeout must be above zero"
     } else if s.backoff.max.is_zero() {

@@ -77,8 +77,14 @@ impl Attempt {
 
     /// Prepares a partition that the member owns already.
     pub fn cold(load: &Load, context: &Arc<MemberContext>, guard: &Guard) -> Attempt {
-        let (partition, key) = (guard.partition().clone(), guard.key().map(String::from));
-        let preparation = Preparation { partition, id: 0, key, is_standby: false, from: None };
+        let preparation = Preparation {
+            partition: guard.partition().clone(),
+            id: 0,
+            key: guard.key().map(String::from),
+            value: guard.value().map(String::from),
+            is_standby: false,
+            from: None,
+        };
         let scope = UpcomingScope::new(&context.group, preparation);
         Attempt::start(load, context.clone(), scope, |_| {})
     }

@@ -1,7 +1,7 @@
 //! Guards for unit-testing a handler without a server. They belong to the group `group`, never
 //! expire, and keep their committed offset in memory.
 
-use crate::{guard::Guard, partition::Partition};
+use crate::{guard::Guard, keys::Key, partition::Partition};
 use baton_api_types::KEYS_TOPIC;
 
 /// A guard for a partition that this process owns until [`take_away`].
@@ -11,6 +11,12 @@ pub fn guard(topic: &str, partition: i32, token: u64) -> Guard {
 
 /// A guard for a key that this process owns until [`take_away`].
 pub fn key_guard(key: &str, token: u64) -> Guard {
+    key_guard_with_value(key, "", token)
+}
+
+/// Like [`key_guard`], for a key with a value. An empty one counts as none.
+pub fn key_guard_with_value(key: &str, value: &str, token: u64) -> Guard {
+    let key = Key { name: key.into(), value: (!value.is_empty()).then(|| value.into()) };
     Guard::detached(Partition::new(KEYS_TOPIC, 0), Some(key), token)
 }
 
@@ -34,6 +40,8 @@ mod tests {
         let limit = Duration::from_secs(600);
         let tenant = key_guard("acme", 7);
         assert_eq!(tenant.resource(), "group/@acme");
+        assert_eq!(tenant.value(), None);
+        assert_eq!(key_guard_with_value("acme", "red", 7).value(), Some("red"));
         assert!(tenant.is_active() && tenant.committed(limit).await.unwrap().is_none());
         ask_back(&tenant);
         assert!(!tenant.sleep(limit).await);

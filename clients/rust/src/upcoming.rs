@@ -21,6 +21,7 @@ struct Shared {
     group: String,
     partition: Partition,
     key: Option<String>,
+    value: Option<String>,
     source: Option<String>,
     is_standby: AtomicBool,
     has_ended: AtomicBool,
@@ -37,6 +38,10 @@ impl Upcoming {
     /// The name of the key. None for a partition of a topic.
     pub fn key(&self) -> Option<&str> {
         self.0.key.as_deref()
+    }
+    /// The key's value, if it has one. The state is discarded if the value changes.
+    pub fn value(&self) -> Option<&str> {
+        self.0.value.as_deref()
     }
     /// Whether the member is only a standby: no move waits for it.
     pub fn is_standby(&self) -> bool {
@@ -87,6 +92,7 @@ impl UpcomingScope {
             group: group.into(),
             partition: preparation.partition,
             key: preparation.key,
+            value: preparation.value,
             source: preparation.from,
             is_standby: AtomicBool::new(preparation.is_standby),
             has_ended: AtomicBool::new(false),

@@ -6,6 +6,7 @@ use crate::{
     health::{Checkup, Doubt, Findings, Stall},
     types::{ids::*, state::*},
 };
+use std::collections::BTreeMap;
 
 /// How well a member suits a partition, the best first. Each is a last resort for those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,8 +32,8 @@ pub(super) struct Constraints<'a> {
     pub group: &'a Group,
     pub checkup: &'a Checkup,
     pub findings: Findings,
-    /// The working partition that this target moves although starts fail.
-    pub probe: Option<Partition>,
+    /// The working partition of each pool that this target moves although starts fail.
+    pub probe: BTreeMap<PoolName, Partition>,
     pub keeps_numbers_together: bool,
 }
 
@@ -43,7 +44,9 @@ impl AssignmentInput {
     }
 
     pub(super) fn subscribes(&self, member_id: &MemberId, partition: &Partition) -> bool {
-        self.subscriptions.get(member_id).is_some_and(|topics| topics.contains(&partition.topic))
+        self.subscriptions
+            .get(member_id)
+            .is_some_and(|topics| topics.contains(self.topic_of(partition)))
     }
 
     /// Whether the member asks for the partition. That is enough to prepare it.
@@ -67,7 +70,7 @@ impl<'a> Constraints<'a> {
         if !self.input.subscribes(id, partition) {
             let has_it = g
                 .serving_member(partition)
-                .is_some_and(|(o, m)| o == id && g.subscribes(m, &partition.topic));
+                .is_some_and(|(o, m)| o == id && g.may_get(m, partition));
             return if has_it { Access::Draining } else { Access::Never };
         }
         let owner = self.owner(partition);
@@ -141,23 +144,27 @@ impl<'a> Constraints<'a> {
             probe.partition == partition.partition
                 && (self.keeps_numbers_together || probe == partition)
         };
-        self.findings.probes.is_some()
+        let pool = self.group.pool_of(partition);
+        self.findings.probes.contains_key(pool)
             && !to.is_kafka()
             && !to.assigned.contains_key(partition)
             && self.owner(partition).is_some()
             && self.failure(partition).is_none()
-            && !self.probe.as_ref().is_some_and(is_part)
+            && !self.probe.get(pool).is_some_and(is_part)
     }
 
     fn may_stop(&self, to: &Member, partition: &Partition) -> bool {
-        self.findings.probes != Some(0) || !self.needs_probe(to, partition)
+        self.findings.probes.get(self.group.pool_of(partition)) != Some(&0)
+            || !self.needs_probe(to, partition)
     }
 
     /// Whether the work on `partition` may stop for a move to this member. If so, the move counts.
     pub fn try_stop(&mut self, to: &Member, partition: &Partition) -> bool {
         let may_stop = self.may_stop(to, partition);
         if may_stop && self.needs_probe(to, partition) {
-            (self.findings.probes, self.probe) = (Some(0), Some(partition.clone()));
+            let pool = self.group.pool_of(partition);
+            self.findings.probes.insert(pool.clone(), 0);
+            self.probe.insert(pool.clone(), partition.clone());
         }
         may_stop
     }

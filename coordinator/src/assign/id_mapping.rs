@@ -6,7 +6,7 @@ use super::{
     preferences::{Loads, NO_ZONE, Zones},
     spec::{GroupSpec, Owners, UNASSIGNED},
 };
-use crate::types::ids::*;
+use crate::types::{ids::*, keys::keys_topic};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The group in numbers. Omits topics that do not exist, and from the previous target everything
@@ -78,11 +78,12 @@ fn previous(
         let mut last: Option<(&TopicName, Option<u32>)> = None;
         for p in input.previous.get(member).into_iter().flatten() {
             // The partitions of a member are sorted by topic, so one search per topic is enough.
+            let name = input.topic_of(p);
             let topic = match last {
-                Some((t, n)) if *t == p.topic => n,
-                _ => topic_numbers.get(&p.topic).copied(),
+                Some((t, n)) if t == name => n,
+                _ => topic_numbers.get(name).copied(),
             };
-            last = Some((&p.topic, topic));
+            last = Some((name, topic));
             if let Some((start, count)) = topic.map(|t| ranges[t as usize])
                 && let Some(index) = index_of(input, p).filter(|index| *index < count as usize)
             {
@@ -100,7 +101,11 @@ fn previous(
 /// The position of a partition in its topic. None if it cannot exist.
 fn index_of(input: &AssignmentInput, partition: &Partition) -> Option<usize> {
     match partition.topic.is_keys() {
-        true => input.key_numbers.binary_search(&partition.partition).ok(),
+        true => input
+            .key_numbers
+            .get(input.topic_of(partition))?
+            .binary_search(&partition.partition)
+            .ok(),
         false => usize::try_from(partition.partition).ok(),
     }
 }
@@ -161,7 +166,8 @@ fn loads(input: &AssignmentInput) -> Loads {
 
 pub(super) fn partitions(input: &AssignmentInput) -> impl Iterator<Item = Partition> + '_ {
     in_order(input).into_iter().flat_map(move |(topic, count)| {
-        let numbers = topic.is_keys().then_some(&input.key_numbers);
+        let numbers = input.key_numbers.get(topic);
+        let topic = if numbers.is_some() { keys_topic() } else { topic };
         let number = move |index: i32| numbers.map_or(index, |numbers| numbers[index as usize]);
         (0..count).map(move |index| Partition::new(topic.clone(), number(index)))
     })

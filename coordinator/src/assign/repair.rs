@@ -42,14 +42,15 @@ pub(super) fn repair(
     }
     let is_held_back = |id: &&_| {
         let has_given_up = constraints.input.given_up.contains_key(*id);
-        has_given_up || constraints.findings.probes.is_some() || !constraints.is_trusted(id)
+        has_given_up || !constraints.findings.probes.is_empty() || !constraints.is_trusted(id)
     };
     inputs.passed_over =
         constraints.input.subscriptions.keys().filter(is_held_back).cloned().collect();
     let (tally, mut parts) = Tally::new(constraints, proposal);
+    let input = constraints.input;
     // Only topics with equal partition counts are co-partitioned.
     let unit_of = |x: &Part| match constraints.keeps_numbers_together {
-        true => (x.p.partition as usize, constraints.input.topics[&x.p.topic], x.wanted),
+        true => (x.p.partition as usize, input.topics[input.topic_of(&x.p)], x.wanted),
         false => (x.index, 0, 0),
     };
     parts.sort_by_cached_key(unit_of);

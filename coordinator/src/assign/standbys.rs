@@ -21,7 +21,9 @@ pub(super) fn choose(constraints: &Constraints, desired: &Assignment) -> Assignm
     }
     let mut by_topic: BTreeMap<&TopicName, Vec<(&Partition, &MemberId)>> = BTreeMap::new();
     for (m, partitions) in desired {
-        partitions.iter().for_each(|p| by_topic.entry(&p.topic).or_default().push((p, m)));
+        for p in partitions {
+            by_topic.entry(input.topic_of(p)).or_default().push((p, m));
+        }
     }
     let mut counts: BTreeMap<&MemberId, usize> = BTreeMap::new();
     present.values().for_each(|m| *counts.entry(m).or_default() += 1);

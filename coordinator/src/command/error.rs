@@ -122,6 +122,8 @@ pub enum GroupError {
     MayBeAlive { reason: String, remaining_ms: u64 },
     #[error("the ticket has expired, or was used or replaced: nothing was changed")]
     TicketExpired,
+    #[error("{reason}: nothing was changed")]
+    ForceRequired { reason: String },
 }
 
 /// The `limit` of `LimitReached` when the state budget is used up. Its `max` is in bytes.

@@ -84,6 +84,7 @@ impl GroupError {
             | GroupError::UpgradeIncomplete
             | GroupError::UnknownKey { .. }
             | GroupError::TooManyKeysRemoved { .. }
+            | GroupError::ForceRequired { .. }
             | GroupError::NotQuarantined => INVALID_REQUEST,
             GroupError::Loading { .. } => COORDINATOR_LOAD_IN_PROGRESS,
             GroupError::MemberIdInUse { .. }

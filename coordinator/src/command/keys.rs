@@ -45,7 +45,8 @@ pub struct KeysChange {
     pub remove: BTreeSet<KeyName>,
     /// Removes all keys that are not in `add`.
     pub replaces: bool,
-    /// Allows a replacement to remove more than half of the keys.
+    /// Allows a replacement to remove or restart more than half of the keys, and a key with an
+    /// owner to move to a pool without members.
     pub force: bool,
     /// Only reports what would change.
     pub dry_run: bool,
@@ -63,6 +64,12 @@ pub struct KeysChange {
     /// Added keys get back what they had when they were removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restores: bool,
+    /// The values of keys in `add`. The other keys keep theirs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub values: BTreeMap<KeyName, KeyValue>,
+    /// The pools of keys in `add`. The other keys keep theirs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pools: BTreeMap<KeyName, PoolName>,
 }
 
 /// What a [`KeysChange`] did.
@@ -86,6 +93,15 @@ pub struct KeysChangeView {
     pub returned: Vec<RemovedKeyView>,
     #[serde(default, skip_serializing_if = "is_zero")]
     pub returned_count: u64,
+    /// Existing keys that got another value.
+    #[serde(default, skip_serializing_if = "NamedKeys::is_empty")]
+    pub changed: NamedKeys,
+    /// Existing keys that got another pool.
+    #[serde(default, skip_serializing_if = "NamedKeys::is_empty")]
+    pub moved: NamedKeys,
+    /// In a dry run, why these values or pools would be refused without `force`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needs_force: Option<String>,
 }
 
 /// A key that can be restored.
@@ -136,4 +152,9 @@ pub struct KeyView {
     pub stall: Option<StallView>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspended: Option<Suspension>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<KeyValue>,
+    /// None for the default pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<PoolName>,
 }

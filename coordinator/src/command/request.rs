@@ -111,6 +111,9 @@ pub enum Command {
         /// Lists this key instead of the largest partitions.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<KeyName>,
+        /// Covers only the keys and members of this pool.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pool: Option<PoolName>,
     },
     /// An administrator states that this process has exited, which frees its partitions and holds
     /// at once.

@@ -123,6 +123,9 @@ pub struct HeartbeatView {
     pub accepts_stalled: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub withheld: Option<Withheld>,
+    /// The values of the keys whose grants or preparations are newer than the request's revision.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub values: BTreeMap<i32, KeyValue>,
 }
 
 /// Partitions that a group's target leaves out, because there is no room for them.
@@ -260,6 +263,9 @@ pub struct GroupView {
     pub unplaced: u64,
     #[serde(default, skip_serializing_if = "HealthView::is_empty")]
     pub health: HealthView,
+    /// The number of keys in each pool without members.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unserved_pools: BTreeMap<PoolName, u64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]

@@ -25,11 +25,14 @@ pub fn update_statements(draft: &mut Draft, id: &MemberId, change: impl FnOnce(&
     draft.add_record(Record::MemberUpdated { member: id.clone(), metadata: Box::new(metadata) });
 }
 
-/// Forgets the given-up partitions whose time ends at `time_ms` or earlier.
-pub fn forget_given_up(draft: &mut Draft, time_ms: u64) {
+/// Forgets the given-up partitions whose time ends at `time_ms` or earlier, in one pool or in all.
+pub fn forget_given_up(draft: &mut Draft, time_ms: u64, pool: Option<&PoolName>) {
     let Some(g) = draft.share().filter(|_| accepts_statements(draft)) else { return };
-    let has_passed = |s: &Statements| s.given_up.values().any(|x| x.until_ms <= time_ms);
+    let is_over = |p: &Partition, x: &GivenUp| {
+        x.until_ms <= time_ms && pool.is_none_or(|pool| g.pool_of(p) == pool)
+    };
+    let has_passed = |s: &Statements| s.given_up.iter().any(|(p, x)| is_over(p, x));
     for (id, _) in g.members.iter().filter(|(_, m)| m.statements().is_some_and(has_passed)) {
-        update_statements(draft, id, |s| s.given_up.retain(|_, x| x.until_ms > time_ms));
+        update_statements(draft, id, |s| s.given_up.retain(|p, x| !is_over(p, x)));
     }
 }

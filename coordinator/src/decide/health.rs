@@ -14,22 +14,23 @@ pub fn review(draft: &mut Draft) {
     let can_assign = group.pause.is_none() && group.epoch == group.target_epoch;
     match needless_wait(group, &checkup).or_else(|| changed_findings(group, &checkup)) {
         Some(cause) if can_assign => draft.bump_epoch(HistoryKind::Balancing, cause, None),
-        None if !group.target_inputs.is_provisional() && held_back(group).is_none() => {}
+        None if !group.target_inputs.is_provisional() && held_back(group).next().is_none() => {}
         _ => draft.effects.push(Effect::Arm(Timer::ReviewHealth, REVIEW_MS)),
     }
 }
 
-/// A prepared move that has not happened, because starts were failing.
-fn held_back(group: &Group) -> Option<&Partition> {
-    group.members.iter().find_map(|(id, m)| {
+/// The prepared moves that have not happened, because starts were failing.
+fn held_back(group: &Group) -> impl Iterator<Item = &Partition> {
+    group.members.iter().flat_map(|(id, m)| {
         let prepared = m.upcoming.moves.iter().filter(|(_, x)| x.state == Readiness::Prepared);
-        prepared.map(|(p, _)| p).find(|p| !group.targets(id, p))
+        prepared.map(|(p, _)| p).filter(|p| !group.targets(id, p))
     })
 }
 
 /// A planned move need not wait while its owner is loading or failing.
 fn needless_wait(group: &Group, checkup: &Checkup) -> Option<String> {
-    if let Some(p) = held_back(group).filter(|_| checkup.probes(group) != Some(0)) {
+    let probes = checkup.probes(group);
+    if let Some(p) = held_back(group).find(|p| probes.get(group.pool_of(p)) != Some(&0)) {
         return Some(format!("{} is prepared, and can move", group.label(p)));
     }
     let mut planned = group.members.values().flat_map(|m| m.upcoming.moves.keys());
@@ -60,7 +61,7 @@ fn changed_findings(group: &Group, checkup: &Checkup) -> Option<String> {
     {
         return Some(format!("{id} is no longer failing or on probation"));
     }
-    if before.probes == Some(0) && now.probes != Some(0) {
+    if before.waiting_pools().any(|pool| now.probes.get(pool) != Some(&0)) {
         return Some("working partitions can move again".into());
     }
     let is_due = now.failing != before.failing && checkup.now >= at + SETTLE_MS;

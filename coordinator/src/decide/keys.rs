@@ -6,6 +6,7 @@
 use super::{
     conversion,
     errors::*,
+    key_options::{self, NewOptions},
     metadata::{Bump, refresh_metadata},
     offsets, removed_keys, suspension,
     target::update_target,
@@ -25,6 +26,9 @@ pub fn change(
     change: &KeysChange,
 ) -> Result<Response, GroupError> {
     require_current_metadata(draft)?;
+    if !change.values.is_empty() || !change.pools.is_empty() {
+        require_values_and_pools(draft)?;
+    }
     let none = KeyTable::default();
     let table = draft.group().and_then(|g| g.keys.as_deref()).unwrap_or(&none);
     let (mut record, mut view) = difference(draft.group(), table, change);
@@ -33,14 +37,22 @@ pub fn change(
     view.keeps_removed = record.kept_since.is_some();
     let (suspend, resume) = suspensions(draft, table, change, &mut view)?;
     check_change(table, change, &view)?;
+    key_options::check_limits(table, &record)?;
+    let unforced = draft.group().filter(|_| !change.force);
+    view.needs_force =
+        unforced.and_then(|g| key_options::reason_for_force(g, change, &record, &view));
     if view.added.count > 0 && draft.group().is_some_and(Group::has_kafka_members) {
         return invalid("group", "it has Kafka members, which cannot have keys: use another group");
     }
     if change.dry_run {
         return Ok(Response::KeysChanged(view));
     }
+    if let Some(reason) = view.needs_force {
+        return Err(GroupError::ForceRequired { reason });
+    }
     let sender = draft.context.principal.unwrap_or("a client");
-    let mut forgotten: BTreeSet<i32> = record.removed.iter().copied().collect();
+    let mut forgotten: BTreeSet<i32> =
+        record.removed.iter().chain(record.values.keys()).copied().collect();
     if !record.put.is_empty() || !record.removed.is_empty() {
         if draft.group().is_none() {
             draft.create_group(group);
@@ -119,25 +131,41 @@ fn difference(
     let mut free = table.free_numbers();
     for (name, weight) in &change.add {
         let known = table.find(name);
-        let kept = group.and_then(|g| Some(removed_keys::view(g, name, g.removed_keys.get(name)?)));
+        let removed = group.and_then(|g| g.removed_keys.get(name)).map(|key| &**key);
+        let kept = group.zip(removed).map(|(g, key)| removed_keys::view(g, name, key));
         let restored_weight = kept.as_ref().filter(|_| change.restores).map(|key| key.weight);
         let weight = weight.or(known.map(|(_, key)| key.weight)).or(restored_weight).unwrap_or(1);
+        let had_options = removed.is_some_and(|key| key.value.is_some() || key.pool.is_some());
         let is_lost = |k: &RemovedKeyView| {
-            k.is_suspended || known.is_none() && (k.offset.is_some() || k.weight != 1)
+            k.is_suspended
+                || known.is_none() && (k.offset.is_some() || k.weight != 1 || had_options)
         };
         if let Some(key) = kept.filter(|key| change.restores || is_lost(key)) {
             record.restores = change.restores;
             view.returned_count += 1;
             view.returned.extend((view.returned.len() < NAMED_KEYS_MAX).then_some(key));
         }
+        let NewOptions { value, pool } = NewOptions::of(table, name, change, removed);
         match known.filter(|(_, key)| !key.is_removed) {
-            Some((_, key)) if key.weight == weight => continue,
-            Some(_) => view.reweighted.push(name),
+            Some((_, key)) if key.weight == weight && value.is_none() && pool.is_none() => continue,
+            Some((_, key)) => {
+                if key.weight != weight {
+                    view.reweighted.push(name);
+                }
+                if value.is_some() {
+                    view.changed.push(name);
+                }
+                if pool.is_some() {
+                    view.moved.push(name);
+                }
+            }
             None => view.added.push(name),
         }
         // A key that returns before its owner has released it gets its number again.
         let number = known.map(|(number, _)| number).or_else(|| free.next());
         record.put.extend(number.map(|number| (number, name.clone(), weight)));
+        record.values.extend(number.zip(value.cloned()));
+        record.pools.extend(number.zip(pool.cloned()));
     }
     view.count = table.count() as u64 + view.added.count - view.removed.count;
     record.is_singleton = table.is_singleton;
@@ -171,8 +199,13 @@ fn record_change(
     view: &KeysChangeView,
     sender: &str,
 ) {
-    let parts =
-        [("added", &view.added), ("removed", &view.removed), ("reweighted", &view.reweighted)];
+    let parts = [
+        ("added", &view.added),
+        ("removed", &view.removed),
+        ("reweighted", &view.reweighted),
+        ("changed the value of", &view.changed),
+        ("changed the pool of", &view.moved),
+    ];
     let describe = |(verb, keys): &(&str, &NamedKeys)| {
         let names = list_names(keys.first.iter().map(KeyName::as_str), keys.count);
         format!("{verb} {} {names}", if keys.count == 1 { "key" } else { "keys" })
@@ -182,9 +215,12 @@ fn record_change(
         let names = view.returned.iter().map(|k| k.key.as_str());
         texts.push(format!("restored {}", list_names(names, view.returned_count)));
     }
+    key_options::revoke_changed(draft, &record);
     draft.add_record(Record::Keys(Box::new(record)));
     draft.bump_epoch(HistoryKind::Keys, format!("{sender} {}", texts.join("; ")), None);
-    draft.name_keys(parts.iter().flat_map(|(_, keys)| keys.first.iter().cloned()));
+    let mut named = BTreeSet::new();
+    let names = parts.iter().flat_map(|(_, keys)| &keys.first);
+    draft.name_keys(names.filter(|name| named.insert(*name)).cloned());
     refresh_metadata(draft, group, Bump::Done);
 }
 
@@ -238,6 +274,8 @@ pub fn list(
                 .and_then(|h| h.stall(group, &p))
                 .map(|x| x.view(&p, context.now_ms)),
             suspended: group.suspension(&p).cloned(),
+            value: group.keys.as_ref().and_then(|table| table.value(number)).cloned(),
+            pool: Some(group.pool_of(&p)).filter(|pool| !pool.is_default()).cloned(),
         }
     };
     Response::Keys(keys.take(limit as usize).map(view).collect())

@@ -54,6 +54,7 @@ pub enum Task {
         measurements: Measurements,
         per_member: Option<f64>,
         key: Option<KeyName>,
+        pool: Option<PoolName>,
     },
     /// Finds the topics that these expressions match.
     Resolve { expressions: BTreeSet<String>, image: Arc<Metadata> },
@@ -144,9 +145,16 @@ impl Job {
                     .map(|c| JobOutput::Slot(Box::new(c)))
                     .map_err(|_| "the assignor load failed".into())
             }
-            Task::Load { group, default_assignor, image, measurements, per_member, key } => {
-                let view =
-                    load_view(&group, &default_assignor, &image, &measurements, per_member, key);
+            Task::Load { group, default_assignor, image, measurements, per_member, key, pool } => {
+                let view = load_view(
+                    &group,
+                    &default_assignor,
+                    &image,
+                    &measurements,
+                    per_member,
+                    key,
+                    pool.as_ref(),
+                );
                 Ok(JobOutput::Response(Ok(Response::Load(Box::new(view)))))
             }
             Task::Resolve { expressions, image } => {

@@ -11,8 +11,9 @@ use crate::{
         classic::Opaque,
         config::Limits,
         ids::*,
-        keys::KEYS_MAX,
+        keys::{KEYS_MAX, VALUE_MAX},
         names::{NAME_MAX, check_id, check_topic_name},
+        pools::MEMBER_POOLS_MAX,
         streams::Topology,
         topics::WEIGHT_MAX,
     },
@@ -83,8 +84,8 @@ pub fn check_request(group: &GroupId, command: &Command, limits: &Limits) -> Che
         Command::Load { per_member: Some(load), .. } if !(load.is_finite() && *load > 0.0) => {
             Err(invalid("per_member", format!("{load} is not a number above 0")))
         }
-        Command::Load { .. }
-        | Command::DeleteGroup { .. }
+        Command::Load { pool: name, .. } => name.iter().try_for_each(|name| pool("pool", name)),
+        Command::DeleteGroup { .. }
         | Command::Repair
         | Command::Rebalance
         | Command::Pause { .. }
@@ -135,6 +136,8 @@ fn keys_change(change: &KeysChange) -> Check {
     if let Some(key) = change.suspend.intersection(&change.resume).next() {
         return Err(invalid("suspend", format!("\"{key}\" is also being resumed")));
     }
+    change.pools.values().try_for_each(|name| pool("pool", name))?;
+    change.values.iter().try_for_each(|(key, text)| value(key, text.as_str()))?;
     change.add.iter().try_for_each(|(key, weight)| {
         id(field, key.as_str())?;
         let detail = match weight.filter(|w| !(1..=WEIGHT_MAX).contains(w)) {
@@ -144,6 +147,23 @@ fn keys_change(change: &KeysChange) -> Check {
         };
         Err(invalid(field, detail))
     })
+}
+
+/// A value can become an environment variable, which cannot hold every character.
+fn value(key: &KeyName, value: &str) -> Check {
+    let problem = if value.len() > VALUE_MAX {
+        format!("has {} bytes, and at most {VALUE_MAX} are allowed", value.len())
+    } else if value.contains(|c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r')) {
+        "contains a control character other than a tab or a line end".into()
+    } else {
+        return Ok(());
+    };
+    id("key", key.as_str())?;
+    Err(invalid("value", format!("the value of \"{key}\" {problem}")))
+}
+
+fn pool(field: &str, name: &PoolName) -> Check {
+    check_topic_name(name.as_str()).map_err(|detail| invalid(field, detail))
 }
 
 /// Members that are selected by id and by rack.
@@ -174,6 +194,8 @@ fn heartbeat(heartbeat: &Heartbeat, limits: &Limits) -> Check {
         heartbeat.subscribed_regex.as_deref(),
         limits,
     )?;
+    count("pools", heartbeat.profile.pools.len(), MEMBER_POOLS_MAX)?;
+    heartbeat.profile.pools.iter().try_for_each(|name| pool("pools", name))?;
     count("give_up", heartbeat.give_up.len(), GIVE_UP_MAX)?;
     for (p, reason) in &heartbeat.give_up {
         topic("give_up", &p.topic)?;

@@ -47,7 +47,7 @@ impl MetadataUpdate {
             client: self.client.unwrap_or_else(|| before.client.clone()),
             stated: before.stated.clone(),
             streams: self.streams.or_else(|| before.streams.clone()),
-            profile: self.profile.unwrap_or(before.profile),
+            profile: self.profile.unwrap_or_else(|| before.profile.clone()),
         }
     }
 }

@@ -117,7 +117,7 @@ fn compute_partition_target(draft: &mut Draft) {
     if is_large && draft.context.assigning {
         return;
     }
-    forget_given_up(draft, draft.context.time_ms);
+    forget_given_up(draft, draft.context.time_ms, None);
     if is_large {
         draft.needs_target_job = true;
         return;
@@ -151,7 +151,7 @@ fn record_target(draft: &mut Draft, record: Record, target: &NextTarget) {
         let change = HealthChange::NewTarget(target.findings.clone().into(), target.probe.clone());
         draft.effects.push(Effect::NoteHealth(change));
     }
-    if target.findings.probes == Some(0) {
+    if target.findings.waiting_pools().next().is_some() {
         draft.effects.push(Effect::ArmIfAbsent(Timer::ReviewHealth, 0));
     }
     record_moves(draft, &target.explanation.moves);
@@ -196,7 +196,7 @@ fn fill_places(draft: &mut Draft) {
         }
         let fits = free.iter().position(|(_, place)| {
             m.profile.max_partitions.is_none_or(|max| place.len() <= max as usize)
-                && place.iter().all(|p| group.subscribes(m, &p.topic))
+                && place.iter().all(|p| group.may_get(m, p))
         });
         if let Some(at) = fits {
             taken.push((free.remove(at).0.clone(), to.clone()));

@@ -105,9 +105,8 @@ fn difference(
     let moves = planned.moves.get(id).unwrap_or(&none);
     let standbys = planned.standbys.get(id).unwrap_or(&none);
     // A job may have planned for partitions that are gone, or for a process that has changed since.
-    let is_wanted = |p: &Partition| {
-        member.stays() && group.is_assignable(p) && group.subscribes(member, &p.topic)
-    };
+    let is_wanted =
+        |p: &Partition| member.stays() && group.is_assignable(p) && group.may_get(member, p);
     let is_move = |p: &Partition| moves.contains(p) && is_wanted(p);
     let is_standby = |p: &Partition| standbys.contains(p) && is_wanted(p);
     // The member keeps what it has prepared until it gets the partition.
@@ -156,14 +155,14 @@ pub fn move_prepared(draft: &mut Draft, member: Option<&MemberId>) {
     };
     let checkup = draft.checkup();
     // While starts fail, a new target chooses the one working partition that may move.
-    let is_limited = checkup.probes(group).is_some();
+    let limits = checkup.probes(group);
     let mut needs_review = false;
     let mut toggled: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
     let (mut moving, mut is_final) = (Vec::new(), true);
     for (id, m) in members {
         let ended = m.upcoming.moves.iter().filter(|(p, x)| x.has_ended() && !group.targets(id, p));
         for (p, x) in ended.filter(|(p, _)| !is_postponed(group, &checkup, m, p)) {
-            if is_limited && can_wait(group, &checkup, p) {
+            if limits.contains_key(group.pool_of(p)) && can_wait(group, &checkup, p) {
                 needs_review = true;
                 continue;
             }

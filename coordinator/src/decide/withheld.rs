@@ -56,7 +56,7 @@ pub fn find_withheld(group: &Group) -> Option<Withheld> {
     }
     let subscribed = footprint::subscribed_partitions(group);
     let targeted: usize = group.target.values().map(|set| set.len()).sum();
-    let covered = targeted as u64 + group.target_inputs.unplaced;
+    let covered = targeted as u64 + group.target_inputs.unplaced + group.target_inputs.unserved;
     if covered >= subscribed || is_converting(group) {
         return None;
     }

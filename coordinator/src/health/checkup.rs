@@ -2,12 +2,13 @@
 //!
 //! - If the key `acme` fails on A and then on B, the key is to blame. Both members stay trusted.
 //! - If A gives up keys that then work on B, A is to blame. It is in [`Doubt`] for a while, unless
-//!   nearly all its other keys work.
+//!   most of its other keys work.
 //! - If most keys fail on all members at once, there is an outage, and moving keys would not help.
 
 use super::{DOUBT_MS, Evidence, Health, Stall, TOGETHER_MS, standing::are_few};
 use crate::types::{
-    ids::*, shared::Shared, state::*, statements::GIVEN_UP_MS, upcoming::Readiness,
+    ids::*, pools::default_pool, shared::Shared, state::*, statements::GIVEN_UP_MS,
+    upcoming::Readiness,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,9 +45,16 @@ pub struct Findings {
     pub failing: usize,
     /// The number of restrictions that expire: give-ups, and the separation of suspects.
     pub expiring: usize,
-    /// How many more working partitions may move while handlers fail to start: 1 or 0. `None` means
-    /// that there is no limit.
-    pub probes: Option<usize>,
+    /// How many more working partitions may move in each pool whose handlers fail to start: 1 or 0.
+    /// The other pools have no limit.
+    pub probes: BTreeMap<PoolName, usize>,
+}
+
+impl Findings {
+    /// The pools in which no working partition may move.
+    pub fn waiting_pools(&self) -> impl Iterator<Item = &PoolName> {
+        self.probes.iter().filter(|(_, left)| **left == 0).map(|(pool, _)| pool)
+    }
 }
 
 impl Checkup {
@@ -70,13 +78,16 @@ impl Checkup {
     fn idle(&self, group: &Group) -> BTreeSet<MemberId> {
         let (working, idle): (Vec<_>, Vec<_>) =
             group.members.iter().partition(|(_, m)| self.health.works(group, m));
-        let failures = self.failures_by_member(group);
+        let failures = self.failures_by_member(group, None);
+        let working: BTreeSet<&PoolName> =
+            working.iter().flat_map(|(_, m)| m.profile.served_pools()).collect();
         let has_failed = |(id, m): &(&MemberId, &Shared<Member>)| {
             let has = |state| m.upcoming.iter().any(|(_, x, _)| x.state == state);
             let is_postponed = has(Readiness::Failed) || self.health.postponed.contains_key(id);
             let has_given_up =
                 m.statements().is_some_and(|s| s.given_up.values().any(|x| !x.is_excused));
-            let fails_alone = !working.is_empty() && (has_given_up || failures.contains_key(id));
+            let others_work = m.profile.served_pools().any(|pool| working.contains(pool));
+            let fails_alone = others_work && (has_given_up || failures.contains_key(id));
             fails_alone || is_postponed && !has(Readiness::Prepared)
         };
         idle.into_iter().filter(has_failed).map(|(id, _)| id.clone()).collect()
@@ -87,28 +98,35 @@ impl Checkup {
     /// For example, a credentials service is down, so running handlers work but new handlers fail.
     /// After the first failed start, one working key may move as a *probe*. The other keys stay
     /// where they are until a start succeeds.
-    pub fn probes(&self, group: &Group) -> Option<usize> {
+    pub fn probes(&self, group: &Group) -> BTreeMap<PoolName, usize> {
         // A new leader does not know yet whether handlers start.
         if self.now < self.health.complete_at {
-            return Some(0);
+            let pools = group.served_pools().into_iter().chain([default_pool()]);
+            return pools.map(|pool| (pool.clone(), 0)).collect();
         }
-        let starts = &self.health.starts;
-        (starts.are_failing() && self.health.failures(group).next().is_some())
-            .then(|| usize::from(!starts.has_probe(group)))
+        let starts = self.health.starts.iter();
+        let failing = starts.filter(|(pool, _)| self.health.has_failures(group, pool));
+        failing
+            .map(|(pool, starts)| (pool.clone(), usize::from(!starts.has_probe(group))))
+            .collect()
     }
 
     /// Whether the target defers moves until a probe has started, or until a new leader has heard
     /// from all members. For example, a drain waits while the probe is loading. Once the probe has
     /// failed, this returns false.
-    pub fn awaits_start(&self, group: &Group) -> bool {
+    pub fn awaits_start(&self, group: &Group, pool: &PoolName) -> bool {
         let Health { target_findings, starts, .. } = &self.health;
-        let probe = starts.probe.as_ref().and_then(|(p, _)| self.health.stall(group, p));
+        let probe = starts.get(pool).and_then(|starts| starts.probe.as_ref());
+        let probe = probe.and_then(|(p, _)| self.health.stall(group, p));
         !group.target_inputs.passed_over.is_empty()
-            && target_findings.as_ref().is_none_or(|(findings, _)| findings.probes == Some(0))
+            && target_findings
+                .as_ref()
+                .is_none_or(|(findings, _)| findings.probes.get(pool) == Some(&0))
             && probe.is_none_or(|stall| stall.error.is_none())
     }
 
-    /// Whether all members are failing together, which indicates a common cause.
+    /// Whether all members that may get this partition are failing together in its pool, which
+    /// indicates a common cause.
     ///
     /// Each member must be failing at half of an even share and at least two partitions, or at all
     /// that it owns. For example, if three members have ten keys each, five keys must be failing on
@@ -116,19 +134,23 @@ impl Checkup {
     ///
     /// At least two members must also be failing at several partitions. Otherwise a single bad
     /// partition or a single broken member could explain the failures.
-    pub fn is_outage(&self, group: &Group, topic: &TopicName) -> bool {
+    pub fn is_outage(&self, group: &Group, partition: &Partition) -> bool {
+        let pool = group.pool_of(partition);
+        let is_in_pool = |p: &&Partition| group.pool_of(p) == pool;
         let members =
-            || group.members.iter().filter(|(_, m)| m.stays() && group.subscribes(m, topic));
-        let enough = (group.owners.len() / members().count().max(1) / 2).max(2);
-        let (failures, mut with_several) = (self.failures_by_member(group), 0);
+            || group.members.iter().filter(|(_, m)| m.stays() && group.may_get(m, partition));
+        let owned = group.owners.keys().filter(is_in_pool).count();
+        let enough = (owned / members().count().max(1) / 2).max(2);
+        let (failures, mut with_several) = (self.failures_by_member(group, Some(pool)), 0);
         for (id, m) in members() {
             // If the member has working partitions, only failures that began recently count.
             // Otherwise bad keys that accumulate over hours would look like an outage.
-            let works = self.health.works(group, m);
+            let assigned = || m.assigned.keys().filter(is_in_pool);
+            let works = assigned().any(|p| self.health.stall(group, p).is_none());
             let counts =
                 |x: &&&Stall| self.now < TOGETHER_MS + if works { x.since } else { x.seen_at };
             let failing = failures.get(id).into_iter().flatten().filter(counts).count();
-            if failing < enough.min(m.assigned.len()) {
+            if failing < enough.min(assigned().count()) {
                 return false;
             }
             with_several += usize::from(failing > 1);
@@ -136,14 +158,17 @@ impl Checkup {
         with_several > 1
     }
 
-    /// Groups the failures by the member on which each partition failed last.
+    /// Groups the failures of one pool, or of all, by the member on which each failed last.
     fn failures_by_member<'a>(
         &'a self,
         group: &'a Group,
+        pool: Option<&PoolName>,
     ) -> BTreeMap<&'a MemberId, Vec<&'a Stall>> {
         let mut failures: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (_, stall) in self.health.failures(group) {
-            failures.entry(&stall.member).or_default().push(stall);
+        for (p, stall) in self.health.failures(group) {
+            if pool.is_none_or(|pool| group.pool_of(p) == pool) {
+                failures.entry(&stall.member).or_default().push(stall);
+            }
         }
         failures
     }

@@ -1,5 +1,5 @@
-//! Whether handlers can start. From a failed start until a successful one, only one working
-//! partition may move: the *probe*.
+//! Whether the handlers of a pool can start. From a failed start until a successful one, only one
+//! working partition may move: the *probe*.
 
 use super::{PROOF_MS, START_MS};
 use crate::types::{ids::*, shared_map::SharedMap, state::*};

@@ -11,7 +11,8 @@ pub struct ReachableTarget<'a>(Vec<&'a Partition>);
 
 impl<'a> ReachableTarget<'a> {
     /// The member's target, without partitions of topics that it no longer subscribes to, without
-    /// partitions that no longer exist, and without those that it has just given up.
+    /// partitions that no longer exist, and without those that it has just given up. A key outside
+    /// its pools stays until it is handed over, but is never granted (`safety.md` 51).
     pub fn of(group: &'a Group, id: &MemberId, member: &Member) -> Self {
         let mut topic: Option<(&'a TopicName, i32)> = None;
         let exists = |p: &&'a Partition| {
@@ -24,7 +25,9 @@ impl<'a> ReachableTarget<'a> {
                 true => partitions > 0 && group.is_assignable(p),
                 false => p.partition < partitions,
             };
-            exists && !group.awaits_other_owner(member, p)
+            let is_barred =
+                group.is_foreign(&member.profile, p) && !member.assigned.contains_key(p);
+            exists && !is_barred && !group.awaits_other_owner(member, p)
         };
         Self(group.target.get(id).into_iter().flatten().filter(exists).collect())
     }

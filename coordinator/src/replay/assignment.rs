@@ -101,7 +101,7 @@ fn revoke(
             .assigned
             .remove(p)
             .ok_or_else(|| missing(format!("{p}, assigned to {}", reconciled.member)))?;
-        member.pending.insert(p.clone(), Pending { grant, revoked_at: reconciled.revision });
+        member.pending.insert(p.clone(), Pending::new(grant, reconciled.revision));
         if let Some(o) = owners.get_mut(p) {
             o.state = OwnerState::PendingRevocation;
         }

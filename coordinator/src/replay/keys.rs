@@ -21,7 +21,9 @@ pub(super) fn keys_changed(group: &mut Group, change: &KeysChanged) -> Result<()
         let key = table.live(*number).ok_or_else(|| missing(format!("key number {number}")))?;
         if let Some(at) = change.kept_since {
             let suspension = table.suspended.get(number).filter(|s| s.until_ms.is_none()).cloned();
-            let kept = RemovedKey { at, weight: key.weight, offset: None, suspension };
+            let value = table.value(*number).cloned();
+            let pool = table.pools().get(number).cloned();
+            let kept = RemovedKey { at, weight: key.weight, offset: None, suspension, value, pool };
             group.removed_keys.insert(key.name.clone(), kept.into());
         }
         table.put(*number, Key { is_removed: true, ..key.clone() });
@@ -43,7 +45,37 @@ pub(super) fn keys_changed(group: &mut Group, change: &KeysChanged) -> Result<()
     table.is_singleton = change.is_singleton;
     forget_numbers(group, &unused);
     restore_keys(group, change);
+    set_values(group, change);
+    set_pools(group, change);
     Ok(())
+}
+
+/// A key with a new value starts afresh. Its revocation precedes this record (`safety.md` 51).
+fn set_values(group: &mut Group, change: &KeysChanged) {
+    let Some(table) = group.keys.as_mut().filter(|_| !change.values.is_empty()) else { return };
+    for (number, value) in &change.values {
+        table.set_value(*number, value.clone());
+        let partition = key_partition(*number);
+        if let Some(owner) = group.owners.get(&partition)
+            && let Some(member) = group.members.get_mut(&owner.member)
+            && let Some(pending) = member.pending.get_mut(&partition)
+        {
+            pending.is_outdated = true;
+        }
+    }
+    restart_numbers(group, &Vec::from_iter(change.values.keys().copied()));
+}
+
+/// During a pause, a key that changes its pool leaves a free place, which would fit nobody with it.
+fn set_pools(group: &mut Group, change: &KeysChanged) {
+    let Some(table) = group.keys.as_mut().filter(|_| !change.pools.is_empty()) else { return };
+    for (number, pool) in &change.pools {
+        table.set_pool(*number, pool.clone());
+    }
+    let stays = |p: &&Partition| !(p.topic.is_keys() && change.pools.contains_key(&p.partition));
+    for (_, place) in group.target.iter_mut().filter(|(id, _)| !group.members.contains_key(id)) {
+        *place = place.iter().filter(stays).cloned().collect();
+    }
 }
 
 /// A key that returns gets back what it had, or loses that for good.

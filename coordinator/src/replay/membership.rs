@@ -52,6 +52,10 @@ pub(super) fn removed(
     free_removed_keys(group, freed.iter());
     if group.pause.is_none() {
         group.target.remove(member);
+    } else if let Some(place) = group.target.get(member) {
+        // A successor with the same pools must fit into the place.
+        let own = place.iter().filter(|p| !group.is_foreign(&m.profile, p));
+        group.target.insert(member.clone(), own.cloned().collect());
     }
     forget_instance(group, m.instance_id.as_ref(), member);
     count_regex_subscriber(group, m.regex.as_ref(), None);
@@ -261,7 +265,7 @@ fn revoke_unfreed_partitions(
         group.owners.remove(p);
     }
     for (p, grant) in std::mem::take(&mut member.assigned) {
-        member.pending.insert(p, Pending { grant, revoked_at: joined.joined_at });
+        member.pending.insert(p, Pending::new(grant, joined.joined_at));
     }
     for (p, x) in member.pending.iter_mut() {
         x.revoked_at = joined.joined_at;
@@ -337,7 +341,8 @@ fn set_metadata(member: &mut Member, new: &MemberMetadata) {
     }
     (member.regex, member.assignor, member.rack) =
         (new.regex.clone(), new.assignor.clone(), new.rack.clone());
-    (member.stated, member.profile) = (new.stated.clone(), new.profile);
+    member.stated = new.stated.clone();
+    member.profile = new.profile.clone();
     member.streams = new.streams.as_deref().map(|metadata| {
         let before = member.streams.take().unwrap_or_default();
         Box::new(StreamsMember { metadata: metadata.clone(), ..*before })

@@ -205,13 +205,14 @@ fn respond_in_job(
             partitions_max: GROUP_PARTITIONS_MAX.min(builder.budget.limit / PARTITION_BYTES),
             measurements: view.measurements(&queued.group, builder.now),
         },
-        Command::Load { per_member, key } => Task::Load {
+        Command::Load { per_member, key, pool } => Task::Load {
             group: group.clone(),
             default_assignor: view.limits.default_assignor().into(),
             image: view.metadata.clone(),
             measurements: view.measurements(&queued.group, builder.now),
             per_member: *per_member,
             key: key.clone(),
+            pool: pool.clone(),
         },
         Command::FetchOffsets { topic, .. } => {
             Task::Offsets { group: group.clone(), topic: topic.clone() }

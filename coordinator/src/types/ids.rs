@@ -77,6 +77,10 @@ name!(/// A topic's name. Ownership is keyed by it, never by the topic id.
     TopicName);
 name!(/// The name of a key, unique in its group.
     KeyName);
+name!(/// A key's configuration for its owner. Empty if the key has none.
+    KeyValue);
+name!(/// The name of a pool of keys, unique in its group.
+    PoolName);
 name!(/// The text that a client commits with an offset. Clones share it, so reads copy nothing.
     OffsetMetadata);
 

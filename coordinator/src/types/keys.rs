@@ -6,8 +6,9 @@
 //! it returns before. Therefore a name never has two owners (`safety.md` 42).
 
 use super::{
-    encoding::since_v0_4,
+    encoding::{since_v0_4, since_v0_9},
     ids::*,
+    pools::default_pool,
     shared::Shared,
     shared_map::SharedMap,
     state::{CommittedOffset, Group},
@@ -22,6 +23,10 @@ pub const KEYS_TOPIC: &str = "@keys";
 pub const KEYS_TOPIC_ID: u128 = 1;
 /// Maximum number of keys of a group, without removed ones.
 pub const KEYS_MAX: usize = 100_000;
+/// Maximum size of a key's value, bytes.
+pub const VALUE_MAX: usize = 1 << 10;
+/// Maximum size of all values of a group, bytes. One log entry and one response may have them all.
+pub const VALUES_MAX: usize = 16 << 20;
 /// How long a removed key can be restored.
 pub const REMOVED_KEY_MS: u64 = 24 * 3_600_000;
 
@@ -81,6 +86,11 @@ pub struct RemovedKey {
     pub offset: Option<CommittedOffset>,
     /// Only a suspension that a client has asked for.
     pub suspension: Option<Shared<Suspension>>,
+    #[serde(default, with = "since_v0_9", skip_serializing_if = "Option::is_none")]
+    pub value: Option<KeyValue>,
+    /// None for the default pool.
+    #[serde(default, with = "since_v0_9", skip_serializing_if = "Option::is_none")]
+    pub pool: Option<PoolName>,
 }
 
 /// The keys of a group. Never empty in a group.
@@ -96,6 +106,11 @@ pub struct KeyTable {
     pub is_singleton: bool,
     /// By number. A removed key is not suspended.
     pub suspended: SharedMap<i32, Shared<Suspension>>,
+    /// By number, without the empty ones.
+    values: SharedMap<i32, KeyValue>,
+    value_bytes: usize,
+    /// By number, without the default pool.
+    pools: SharedMap<i32, PoolName>,
 }
 
 impl KeyTable {
@@ -128,6 +143,24 @@ impl KeyTable {
     pub fn live_from(&self, first: &KeyName) -> impl Iterator<Item = (i32, &Key)> + use<'_> {
         self.by_name.iter_from(first).filter_map(|(_, number)| Some((*number, self.live(*number)?)))
     }
+    pub fn value(&self, number: i32) -> Option<&KeyValue> {
+        self.values.get(&number)
+    }
+    /// The values by number, including those of removed keys.
+    pub fn values(&self) -> &SharedMap<i32, KeyValue> {
+        &self.values
+    }
+    /// The size of [`values`](Self::values).
+    pub fn value_bytes(&self) -> usize {
+        self.value_bytes
+    }
+    pub fn pool(&self, number: i32) -> &PoolName {
+        self.pools.get(&number).unwrap_or(default_pool())
+    }
+    /// The pools other than the default one by number, including those of removed keys.
+    pub fn pools(&self) -> &SharedMap<i32, PoolName> {
+        &self.pools
+    }
     /// The numbers for new keys, in the order of their use.
     pub fn free_numbers(&self) -> impl Iterator<Item = i32> + '_ {
         (self.next..i32::MAX).chain(0..self.next).filter(|n| !self.by_number.contains_key(n))
@@ -145,6 +178,21 @@ impl KeyTable {
             }
         }
     }
+    /// An empty value removes the key's value.
+    pub fn set_value(&mut self, number: i32, value: KeyValue) {
+        self.value_bytes += value.as_str().len();
+        let old = match value.as_str() {
+            "" => self.values.remove(&number),
+            _ => self.values.insert(number, value),
+        };
+        self.value_bytes -= old.map_or(0, |old| old.as_str().len());
+    }
+    pub fn set_pool(&mut self, number: i32, pool: PoolName) {
+        match pool.is_default() {
+            true => self.pools.remove(&number),
+            false => self.pools.insert(number, pool),
+        };
+    }
     /// Frees the number of a removed key. Returns false for all other numbers.
     pub fn free(&mut self, number: i32) -> bool {
         let Some(key) = self.by_number.get(&number).filter(|key| key.is_removed) else {
@@ -153,6 +201,8 @@ impl KeyTable {
         self.by_name.remove(&key.name);
         self.by_number.remove(&number);
         self.removed -= 1;
+        self.value_bytes -= self.values.remove(&number).map_or(0, |old| old.as_str().len());
+        self.pools.remove(&number);
         true
     }
 }
@@ -165,6 +215,10 @@ struct StoredKeys {
     is_singleton: bool,
     #[serde(default, with = "since_v0_4", skip_serializing_if = "SharedMap::is_empty")]
     suspended: SharedMap<i32, Shared<Suspension>>,
+    #[serde(default, with = "since_v0_9", skip_serializing_if = "SharedMap::is_empty")]
+    values: SharedMap<i32, KeyValue>,
+    #[serde(default, with = "since_v0_9", skip_serializing_if = "SharedMap::is_empty")]
+    pools: SharedMap<i32, PoolName>,
 }
 
 impl From<KeyTable> for StoredKeys {
@@ -176,6 +230,8 @@ impl From<KeyTable> for StoredKeys {
             next: table.next,
             is_singleton: table.is_singleton,
             suspended: table.suspended,
+            values: table.values,
+            pools: table.pools,
         }
     }
 }
@@ -190,6 +246,9 @@ impl From<StoredKeys> for KeyTable {
             next: stored.next,
             is_singleton: stored.is_singleton,
             suspended: stored.suspended,
+            value_bytes: stored.values.values().map(|value| value.as_str().len()).sum(),
+            values: stored.values,
+            pools: stored.pools,
             ..table
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{
     classic::ClassicMemberMetadata,
-    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4},
+    encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4, since_v0_9},
     ids::*,
     partition_map::PartitionMap,
     shared::Shared,
@@ -107,6 +107,16 @@ pub struct Pending {
     pub grant: Grant,
     /// Only a heartbeat with this assignment revision or a later one confirms the revocation.
     pub revoked_at: AssignmentRevision,
+    /// The key's value has changed, so the member cannot get it back before it has released it
+    /// (`safety.md` 51).
+    #[serde(default, with = "since_v0_9", skip_serializing_if = "std::ops::Not::not")]
+    pub is_outdated: bool,
+}
+
+impl Pending {
+    pub fn new(grant: Grant, revoked_at: AssignmentRevision) -> Self {
+        Self { grant, revoked_at, is_outdated: false }
+    }
 }
 
 impl Member {
@@ -164,7 +174,7 @@ impl MemberMetadata {
             client: member.client.clone(),
             stated: member.stated.clone(),
             streams: member.as_streams().map(|s| Box::new(s.metadata.clone())),
-            profile: member.profile,
+            profile: member.profile.clone(),
         }
     }
 }

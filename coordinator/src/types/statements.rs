@@ -44,7 +44,7 @@ pub struct GivenUp {
     pub epoch: Epoch,
     /// The end, in the shard's time.
     pub until_ms: u64,
-    /// Nearly all other partitions of the member were working, so this does not count against it.
+    /// Most other partitions of the member were working, so this does not count against it.
     #[serde(default, with = "since_v0_9", skip_serializing_if = "std::ops::Not::not")]
     pub is_excused: bool,
 }

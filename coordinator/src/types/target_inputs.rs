@@ -1,7 +1,7 @@
 //! What a target assignment was computed from, as far as no other record contains it.
 
 use super::{
-    encoding::{is_zero, since_v0_2, since_v0_3, since_v0_4},
+    encoding::{is_zero, since_v0_2, since_v0_3, since_v0_4, since_v0_9},
     ids::MemberId,
     load::RecordedLoad,
     shared::Shared,
@@ -35,6 +35,9 @@ pub struct TargetInputs {
     /// Only leaders up to 0.5 set it, if give-ups or strikes have shaped the target.
     #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
     pub uneven_until_ms: Option<u64>,
+    /// The number of keys in pools without members.
+    #[serde(default, with = "since_v0_9", skip_serializing_if = "is_zero")]
+    pub unserved: u64,
 }
 
 impl TargetInputs {

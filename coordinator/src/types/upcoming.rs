@@ -3,19 +3,24 @@
 //! Nothing here is a grant. It only decides when a target changes, and in whose favour.
 
 use super::{
+    encoding::since_v0_9,
     ids::*,
     shared_map::SharedMap,
     state::{Group, Member, OwnerState, STATIC_LEAVE_EPOCH},
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// What an HTTP member states about its process with every join.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
     /// A partition moves to the member when the member has prepared it.
     pub prepares: bool,
     /// No target gives the member more partitions than this.
     pub max_partitions: Option<u32>,
+    /// The pools whose keys the member may get. Empty means the default pool.
+    #[serde(default, with = "since_v0_9", skip_serializing_if = "BTreeSet::is_empty")]
+    pub pools: BTreeSet<PoolName>,
 }
 
 impl Profile {

@@ -32,7 +32,10 @@ impl Workers {
         self.w.advance(200);
         let mut m = HttpMember::new(&format!("w{}", self.w.now.mono_ms), &[KEYS_TOPIC]);
         m.apply(
-            &self.w.heartbeat(Heartbeat { profile: self.profile, ..m.join_request() }).unwrap(),
+            &self
+                .w
+                .heartbeat(Heartbeat { profile: self.profile.clone(), ..m.join_request() })
+                .unwrap(),
         );
         self.all.push(m);
     }
@@ -67,7 +70,7 @@ impl Workers {
     }
 }
 
-fn assignors() -> impl Iterator<Item = u64> {
+pub fn assignors() -> impl Iterator<Item = u64> {
     1..=ASSIGNOR_NAMES.len() as u64
 }
 

@@ -29,7 +29,7 @@ pub fn partition(harness: &ShardHarness, name: &str) -> Partition {
     key_partition(harness.group().keys.as_ref().unwrap().find(&name.into()).unwrap().0)
 }
 
-fn names(harness: &ShardHarness, member: &HttpMember) -> Vec<String> {
+pub fn names(harness: &ShardHarness, member: &HttpMember) -> Vec<String> {
     let mut names: Vec<_> = member.owned.iter().map(|p| harness.group().label(p)).collect();
     names.sort();
     names
@@ -47,7 +47,7 @@ pub fn commit(
 }
 
 /// A group with these keys and one member that owns them.
-fn start(keys: &[&str]) -> (ShardHarness, HttpMember) {
+pub fn start(keys: &[&str]) -> (ShardHarness, HttpMember) {
     let (mut h, mut a) = (harness(), HttpMember::new("a", &[KEYS_TOPIC]));
     send(&mut h, change(keys, &[])).unwrap();
     h.join(&mut a);

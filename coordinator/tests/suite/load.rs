@@ -70,7 +70,7 @@ impl Team {
 }
 
 fn view(w: &mut ShardHarness, per_member: Option<f64>) -> LoadView {
-    match w.request(Command::Load { per_member, key: None }) {
+    match w.request(Command::Load { per_member, key: None, pool: None }) {
         Ok(Response::Load(view)) => *view,
         other => panic!("{other:?}"),
     }

@@ -135,6 +135,7 @@ fn w_view(member: &HttpMember) -> HeartbeatView {
         group_epoch: member.epoch,
         accepts_stalled: false,
         withheld: None,
+        values: Default::default(),
         member_state: MemberState::Stable,
         heartbeat_interval_ms: 0,
         session_timeout_ms: 0,

@@ -20,7 +20,7 @@ impl Worker {
     }
     pub fn join_with(w: &mut ShardHarness, id: &str, change: impl Fn(&mut Heartbeat)) -> Worker {
         let member = HttpMember::new(id, &["t"]);
-        let profile = Profile { prepares: true, max_partitions: None };
+        let profile = Profile { prepares: true, ..Profile::default() };
         let mut join = Heartbeat { profile, ..member.join_request() };
         change(&mut join);
         let mut worker = Worker { member, upcoming: BTreeMap::new(), hands_over: false };
@@ -109,7 +109,7 @@ fn owner_works_until_the_next_one_is_prepared_also_if_a_job_plans_it() {
 fn report_of_an_earlier_preparation_moves_nothing() {
     let (mut w, mut a, mut b) = planned(harness(4));
     let old = b.reports(None).prepared;
-    let profile = Profile { prepares: true, max_partitions: None };
+    let profile = Profile { prepares: true, ..Profile::default() };
     b.send(&mut w, Heartbeat { profile, ..b.member.join_request() });
     renew(&mut w, &mut [&mut a, &mut b]);
     assert_eq!(b.upcoming.len(), 2, "a join plans again");
@@ -146,7 +146,7 @@ fn job_moves_nothing_to_a_member_that_has_lost_its_preparation() {
             "leave" => leave(&mut w, &b, false),
             "temporary leave" => leave(&mut w, &b, true),
             "join" => {
-                let profile = w.member("b").profile;
+                let profile = w.member("b").profile.clone();
                 let instance_id = Some("i".into());
                 b.send(&mut w, Heartbeat { profile, instance_id, ..b.member.join_request() });
             }
@@ -384,7 +384,7 @@ fn preparation_does_not_pass_to_the_next_key_with_its_number() {
 fn new_fields_are_refused_where_they_cannot_work() {
     let m = HttpMember::new("a", &["t"]);
     let join = |prepares, max_partitions| Heartbeat {
-        profile: Profile { prepares, max_partitions },
+        profile: Profile { prepares, max_partitions, ..Profile::default() },
         ..m.join_request()
     };
     let mut w = harness(1);

@@ -16,12 +16,19 @@ use baton_coordinator::{
     footprint,
     routes::Selection,
     shard::shard_of,
-    types::{ids::GroupId, state::Group, topics::Metadata},
+    types::{
+        ids::GroupId,
+        keys::{KeyTable, VALUE_MAX},
+        state::Group,
+        topics::Metadata,
+    },
 };
 use std::sync::atomic::Ordering::Relaxed;
 
 /// A partition, key, offset or group in a response.
 pub const ITEM_BYTES: usize = 256;
+/// A key with the largest value.
+pub const KEY_ITEM_BYTES: usize = ITEM_BYTES + VALUE_MAX;
 /// How many times larger a history record is in a response than on disk.
 const HISTORY_FACTOR: usize = 4;
 
@@ -68,9 +75,12 @@ impl Inner {
                     of(&request.group, GroupRead::Offsets)
                 }
                 Command::History { .. } => of(&request.group, GroupRead::History),
-                Command::Keys(
-                    KeysCommand::List { limit, .. } | KeysCommand::ListRemoved { limit, .. },
-                ) => *limit as usize * ITEM_BYTES,
+                Command::Keys(KeysCommand::List { limit, .. }) => {
+                    of(&request.group, GroupRead::Partitions).min(*limit as usize * KEY_ITEM_BYTES)
+                }
+                Command::Keys(KeysCommand::ListRemoved { limit, .. }) => {
+                    *limit as usize * ITEM_BYTES
+                }
                 _ => 0,
             },
             // A long poll must not hold a part of the budget.
@@ -102,7 +112,8 @@ impl Inner {
 }
 
 fn size_of_partitions(g: &Group, image: &Metadata, times: OverviewTimes) -> usize {
-    let counted = g.size().max(g.owners.len()).max(g.keys_count()) * ITEM_BYTES;
+    let values = g.keys.as_deref().map_or(0, KeyTable::value_bytes);
+    let counted = g.size().max(g.owners.len()).max(g.keys_count()) * ITEM_BYTES + values;
     if counted > MEDIUM_READ_MAX {
         return counted;
     }

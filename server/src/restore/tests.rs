@@ -112,6 +112,8 @@ fn suspensions_are_restored_in_requests_of_the_allowed_size_under_their_principa
         weight: 1,
         offset: None,
         suspended: (n > 0).then(|| suspension.clone()),
+        value: None,
+        pool: None,
     };
     assert_eq!(serde_json::to_string(&key(0)).unwrap(), r#"{"key":"0","weight":1}"#);
     let commands = key_commands((0..1_002).map(key).collect());

@@ -173,6 +173,7 @@ impl Handler {
             .envs(self.variables.iter().cloned())
             .env("BATON_GROUP", &self.group)
             .env("BATON_KEY", guard.to_string())
+            .env("BATON_VALUE", guard.value().unwrap_or_default())
             .env("BATON_RESOURCE", guard.resource())
             .env("BATON_FENCING_TOKEN", guard.token().to_string())
             .stdin(OwnedFd::from(input));

@@ -135,6 +135,9 @@ async fn join(options: &Options, handler: &Arc<Handler>) -> Result<Member, Failu
         .rebalance_timeout(options.stop_timeout + RELEASE_TIMEOUT)
         .max_backoff(options.max_backoff)
         .on_event(follow_events(handler.state.clone(), owned, max_keys));
+    if !options.pool.is_empty() {
+        builder = builder.pools(&options.pool);
+    }
     builder = match max_keys {
         Some(limit) => builder.keys().max_partitions(limit),
         None => builder.singleton(),

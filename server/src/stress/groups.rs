@@ -90,7 +90,7 @@ impl Groups {
     pub fn create(&self) -> Result<()> {
         for (group, name) in self.names.iter().enumerate() {
             let count = (self.keys as usize - group).div_ceil(self.names.len());
-            let add = (0..count).map(|n| NewKey { key: format!("key-{n:03}"), weight: None });
+            let add = (0..count).map(|n| NewKey::named(format!("key-{n:03}")));
             let patch = KeysPatch { add: add.collect(), ..KeysPatch::default() };
             let created = self.api.call(Method::PATCH, &path(name, "/keys"), Some(&patch));
             created.with_context(|| format!("cannot create the group {name}"))?;

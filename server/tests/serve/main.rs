@@ -12,6 +12,7 @@ mod stress;
 mod suspend;
 mod teams;
 mod text;
+mod values;
 mod walkthrough;
 
 use baton_client::{

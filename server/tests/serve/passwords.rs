@@ -28,13 +28,16 @@ const MASKED: [&str; 4] = [
 ];
 
 /// Names and data, which programs need back unchanged. No other text may be found anywhere.
-const VERBATIM: [&str; 7] = [
+const VERBATIM: [&str; 10] = [
     "heartbeat.address",
     "heartbeat.instance_id",
     "heartbeat.rack",
     "heartbeat.subscribed_regex",
     "keys.add.key",
+    "keys.add.value",
     "keys.keys",
+    "keys.keys.key",
+    "keys.keys.value",
     "offsets.offsets.metadata",
 ];
 
@@ -86,9 +89,9 @@ impl Group<'_> {
                 "member_id": "owner", "incarnation": owner["incarnation"], "commit_seq": 1,
                 "offsets": [offset],
             }),
-            ("patch", "keys") => json!({"suspend": ["a"]}),
+            ("patch", "keys") => json!({"add": [{"key": "b"}], "suspend": ["a"]}),
             (_, "tickets") => json!({"valid_for_ms": 1}),
-            (_, "keys") => return vec![(to("") + "?force=true", json!({}))],
+            (_, "keys") => return vec![(to("") + "?force=true", json!({"keys": [{"key": "b"}]}))],
             (_, "plan") => json!({}),
             _ => {
                 let join = (to("new"), heartbeat(&Value::Null));

@@ -120,6 +120,19 @@ fn a_descendant_can_flush_after_the_command_has_exited() {
 }
 
 #[test]
+fn a_command_gets_only_keys_of_its_pool_and_restarts_with_a_new_value() {
+    let cluster = Cluster::start();
+    cluster.baton("keys add tenants acme --pool eu --value $(false)*");
+    cluster.baton("keys add tenants bolt");
+    let script = "echo \"started $BATON_KEY=$BATON_VALUE $$\"; exec sleep 200";
+    let mut worker = cluster.worker("a", "--keys tenants --pool eu,us", script);
+    let old = started(&mut worker, "acme=$(false)*");
+    cluster.baton("keys add tenants acme --value blue");
+    started(&mut worker, "acme=blue");
+    assert!(!is_alive(old) && !worker.printed().contains("started bolt"));
+}
+
+#[test]
 fn max_backoff_limits_the_pause_before_a_restart() {
     let cluster = Cluster::start();
     cluster.baton("keys add tenants acme");

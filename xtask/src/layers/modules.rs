@@ -117,6 +117,7 @@ pub const DECIDE_LAYERS: Layers = &[
     &["removed_keys"],
     &["crashes", "offsets", "request_limits", "retention", "target"],
     &["conversion", "metadata"],
+    &["key_options"],
     &["keys", "subscription"],
     &["removal"],
     &["dead", "kafka_member", "kafka_offsets"],

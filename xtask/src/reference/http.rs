@@ -186,7 +186,10 @@ fn fields(schema: &Value, is_request: bool) -> String {
 }
 
 fn type_name(schema: &Value) -> String {
-    let schema = schema["anyOf"].get(0).unwrap_or(schema);
+    if schema["anyOf"].is_array() {
+        let choices = items(&schema["anyOf"]).filter(|choice| choice["type"] != "null");
+        return choices.map(type_name).collect::<Vec<_>>().join(" or ");
+    }
     match (referenced(schema), text(&schema["type"])) {
         (Some("ErrorCode"), _) => "[error code](errors.md#error-codes)".into(),
         (Some("CommitErrorCode"), _) => "[error code](errors.md#offset-commit-errors)".into(),

@@ -3,13 +3,8 @@
 use super::upcoming::{check_at_rest, has_room};
 use crate::{CheckResult, violation};
 use baton_coordinator::{
-    command::*,
-    records::ClassicRecord,
-    records::*,
-    shard::Shard,
-    types::ids::*,
-    types::keys::{key_partition, keys_topic},
-    types::state::*,
+    command::*, records::ClassicRecord, records::*, shard::Shard, types::ids::*,
+    types::keys::key_partition, types::state::*,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -175,7 +170,7 @@ pub(super) fn check_stable_members(id: &GroupId, g: &Group) -> CheckResult {
             .get(m)
             .into_iter()
             .flatten()
-            .find(|p| !x.assigned.contains_key(p) && there(p) && g.subscribes(x, &p.topic))
+            .find(|p| !x.assigned.contains_key(p) && there(p) && g.may_get(x, p))
         {
             return violation(
                 "complete",
@@ -215,13 +210,13 @@ pub fn check_complete(id: &GroupId, g: &Group, topics: &BTreeMap<TopicName, i32>
     if let Some((_, key)) = keys().find(|(_, key)| key.is_removed) {
         return violation("complete", format!("{id} keeps the removed key {}", key.name));
     }
-    let wants_keys = g.subscribed_topics().contains(keys_topic());
+    let is_wanted = |p: &Partition| g.members.values().any(|m| g.may_get(m, p));
     let expected: BTreeSet<Partition> = g
         .subscribed_topics()
         .iter()
         .filter_map(|t| topics.get(t).map(|n| (t, n)))
         .flat_map(|(t, n)| (0..*n).map(|p| Partition::new(t.clone(), p)))
-        .chain(keys().filter(|_| wants_keys).map(|(number, _)| key_partition(*number)))
+        .chain(keys().map(|(number, _)| key_partition(*number)).filter(is_wanted))
         .filter(|p| !g.suspensions().any(|(number, _)| key_partition(number) == *p))
         .collect();
     let owned: BTreeSet<Partition> =
@@ -232,6 +227,9 @@ pub fn check_complete(id: &GroupId, g: &Group, topics: &BTreeMap<TopicName, i32>
     let is_explained = unowned.len() as u64 == g.target_inputs.unplaced;
     if !owned.is_subset(&expected) || unowned.into_iter().any(fits) || !is_explained {
         return violation("complete", format!("{id}: expected {expected:?}, owned are {owned:?}"));
+    }
+    if let Some((p, o)) = g.owners.iter().find(|(p, o)| !g.may_get(&g.members[&o.member], p)) {
+        return violation("in-pool", format!("{id}: {} keeps {p} at rest", o.member));
     }
     check_at_rest(id, g)
 }

@@ -119,10 +119,9 @@ impl UpcomingChecker {
     }
 }
 
-/// Whether the member has room for another partition of this topic.
+/// Whether the member has room for this partition.
 pub(super) fn has_room(g: &Group, m: &Member, p: &Partition) -> bool {
-    g.subscribes(m, &p.topic)
-        && m.profile.max_partitions.is_none_or(|max| m.assigned.len() < max as usize)
+    g.may_get(m, p) && m.profile.max_partitions.is_none_or(|max| m.assigned.len() < max as usize)
 }
 
 /// In a group at rest no move is planned, and each partition has the standby that it can have.

@@ -5,6 +5,7 @@ fn response(revision: u64, partitions: i32) -> Result<Response, GroupError> {
     let assignment = (0..partitions).map(|n| (Partition::new("a", n), FencingToken(1))).collect();
     Ok(Response::Heartbeat(HeartbeatView {
         member: "m".into(),
+        values: Default::default(),
         member_epoch: 1,
         group_epoch: 1,
         member_state: MemberState::Stable,

@@ -10,12 +10,17 @@ use baton_coordinator::{
 const RUNS_PCT: u64 = 50;
 /// Few names, so that they return while they have owners, and so that numbers are reused.
 const NAMES: [&str; 4] = ["acme", "bolt", "cato", "dune"];
+/// The share of the runs with keys in which they have values and pools.
+const OPTIONS_PCT: u64 = 60;
+const VALUES: [&str; 3] = ["", "red", "blue"];
+const POOLS: [&str; 3] = ["default", "eu", "us"];
 
 /// Gives some runs keys. The others stay as the seed has drawn them.
 pub(super) fn with_keys(seed: u64, plan: FaultPlan) -> FaultPlan {
     let mut r = Rng(seed ^ 0x6e75);
     let has_keys = plan.mixes[0] == Mix::Http && r.pct(RUNS_PCT);
-    FaultPlan { keys: if has_keys { r.range(2_000, 20_000) } else { 0 }, ..plan }
+    let keys = if has_keys { r.range(2_000, 20_000) } else { 0 };
+    FaultPlan { keys, key_options: has_keys && r.pct(OPTIONS_PCT), ..plan }
 }
 
 impl Simulation {
@@ -26,6 +31,20 @@ impl Simulation {
             topics.insert(keys_topic().clone());
         }
         topics
+    }
+
+    pub(super) fn random_pools(&mut self) -> BTreeSet<PoolName> {
+        let pools = POOLS.into_iter().filter(|_| self.plan.key_options && self.rng.pct(50));
+        pools.map(PoolName::from).collect()
+    }
+
+    fn add_key_options(&mut self, change: &mut KeysChange) {
+        for name in change.add.keys() {
+            let value = self.rng.pick(&VALUES).filter(|_| self.rng.pct(40));
+            change.values.extend(value.map(|value| (name.clone(), (*value).into())));
+            let pool = self.rng.pick(&POOLS).filter(|_| self.rng.pct(40));
+            change.pools.extend(pool.map(|pool| (name.clone(), (*pool).into())));
+        }
     }
 
     pub(super) fn change_keys(&mut self) {
@@ -41,6 +60,9 @@ impl Simulation {
                 4..7 if !change.replaces => drop(change.remove.insert(name)),
                 _ => {}
             }
+        }
+        if self.plan.key_options {
+            self.add_key_options(&mut change);
         }
         change.restores = change.add.len() % 2 == 1;
         let group = self.groups[0].clone();
@@ -65,6 +87,14 @@ impl Simulation {
         if !change.removed.is_empty() {
             let partitions = change.removed.iter().copied().map(key_partition).collect();
             self.record_expired_offsets(b.group.clone(), partitions);
+        }
+        let group = self.replicas.nodes[node].shard.group(&b.group);
+        let has_owner = |n: &i32| group.is_some_and(|g| g.owners.contains_key(&key_partition(*n)));
+        if change.values.keys().any(has_owner) {
+            self.event_counts.hit("value of an owned key changed");
+        }
+        if change.pools.keys().any(has_owner) {
+            self.event_counts.hit("pool of an owned key changed");
         }
         if !change.restores {
             return;

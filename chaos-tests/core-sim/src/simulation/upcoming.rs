@@ -40,11 +40,12 @@ impl Simulation {
     }
 
     pub(super) fn random_profile(&mut self) -> Profile {
+        let pools = self.random_pools();
         if !self.plan.warm {
-            return Profile::default();
+            return Profile { pools, ..Profile::default() };
         }
         let max_partitions = self.rng.pct(25).then(|| self.rng.range(1, 4) as u32);
-        Profile { prepares: self.rng.pct(80), max_partitions }
+        Profile { prepares: self.rng.pct(80), max_partitions, pools }
     }
 
     pub(super) fn upcoming_faults(&mut self) {

@@ -230,7 +230,11 @@ impl Process {
             0 => Heartbeat {
                 instance_id: plan.is_static.then(|| format!("i{}", self.machine).into()),
                 predecessor_dead: plan.is_static,
-                profile: Profile { prepares: plan.prepares, max_partitions: plan.maximum },
+                profile: Profile {
+                    prepares: plan.prepares,
+                    max_partitions: plan.maximum,
+                    ..Profile::default()
+                },
                 obeys_taken: true,
                 ..self.member.join_request()
             },

@@ -129,7 +129,8 @@ impl Walk {
     /// Accepts the next heartbeat with these partitions of topic `a`.
     fn accept(&mut self, revision: u64, assigned: &[i32], revoked: &[i32]) {
         let ticket = self.await_heartbeat().expect("a member sends heartbeats");
-        let grant = |&partition: &i32| AssignedPartition { partition, token: 1, key: None };
+        let grant =
+            |&partition: &i32| AssignedPartition { partition, token: 1, key: None, value: None };
         let assigned = AssignedTopic {
             topic: "a".into(),
             topic_id: String::new(),

@@ -29,6 +29,8 @@ pub enum Kind {
     Statements,
     /// Partitions that members prepare.
     Upcoming,
+    /// Keys have values.
+    Values,
 }
 
 /// SplitMix64.
@@ -167,7 +169,14 @@ impl Walk {
 
     /// Records a step with all that followed from it.
     fn record(&mut self, mut step: Value) {
-        step["effects"] = json!(self.effects());
+        let effects = self.effects();
+        let grants =
+            effects.iter().flat_map(|e| if let Effect::Grant(g) = e { &g[..] } else { &[] });
+        let values: Vec<&str> = grants.filter_map(|g| self.machine.value(g)).collect();
+        if !values.is_empty() {
+            step["values"] = json!(values);
+        }
+        step["effects"] = effects.iter().map(effect).collect();
         let wakeup = self.machine.next_wakeup();
         step["wakeup"] = if wakeup == u64::MAX { json!(null) } else { json!(wakeup) };
         step["can_leave"] = json!(self.machine.can_leave());
@@ -281,7 +290,7 @@ impl Walk {
             (3, Some((_, again))) => HeartbeatOutcome::Accepted(Box::new(again.clone())),
             _ => {
                 let mut answer = self.server.answer(&body, r);
-                self.server.asked.iter().for_each(|asked| asked.add_to(&mut answer));
+                self.server.asked.iter().for_each(|asked| asked.add_to(&body, &mut answer));
                 self.old = Some((ticket, answer.clone()));
                 HeartbeatOutcome::Accepted(Box::new(answer))
             }
@@ -305,7 +314,7 @@ impl Walk {
     }
 
     /// The effects of the last step.
-    fn effects(&mut self) -> Vec<Value> {
+    fn effects(&mut self) -> Vec<Effect> {
         let mut effects = Vec::new();
         while let Some(e) = self.machine.next_effect() {
             match &e {
@@ -318,7 +327,7 @@ impl Walk {
                 _ => {}
             }
             self.note_preparations(&e);
-            effects.push(effect(&e));
+            effects.push(e);
         }
         effects
     }
@@ -357,6 +366,7 @@ fn main() {
     let kind = match args.next().as_deref() {
         Some("statements") => Kind::Statements,
         Some("upcoming") => Kind::Upcoming,
+        Some("values") => Kind::Values,
         Some("errors") => return errors::walks().for_each(|walk| println!("{walk}")),
         _ => Kind::Plain,
     };

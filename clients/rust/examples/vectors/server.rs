@@ -39,7 +39,7 @@ fn topics(parts: impl Iterator<Item = i32>) -> Vec<TopicPartitions> {
 
 impl Server {
     pub fn new(kind: Kind) -> Self {
-        let asked = (kind == Kind::Upcoming).then(Asked::default);
+        let asked = (kind >= Kind::Upcoming).then(|| Asked::new(kind == Kind::Values));
         Self { statements: kind >= Kind::Statements, asked, next: 10, ..Self::default() }
     }
 
@@ -128,6 +128,7 @@ impl Server {
                 partition,
                 token: *token,
                 key: None,
+                value: None,
             });
         }
         let topic =

@@ -15,7 +15,10 @@ pub fn ids(ids: &[PreparationId]) -> Value {
 
 pub fn preparations(all: &[Preparation]) -> Value {
     let one = |x: &Preparation| {
-        json!([x.partition.topic, x.partition.partition, x.id, x.key, x.is_standby, x.from])
+        let fields =
+            json!([x.partition.topic, x.partition.partition, x.id, x.key, x.is_standby, x.from]);
+        let fields = fields.as_array().into_iter().flatten().cloned();
+        fields.chain(x.value.clone().map(Value::from)).collect::<Value>()
     };
     all.iter().map(one).collect()
 }
@@ -27,39 +30,57 @@ pub struct Asked {
     /// The names of the partitions, which stand for keys here, and the id of both topics.
     names: BTreeMap<i32, String>,
     topic_id: u128,
+    values: BTreeMap<i32, String>,
+    has_values: bool,
 }
 
 impl Asked {
+    pub fn new(has_values: bool) -> Asked {
+        Asked { has_values, ..Asked::default() }
+    }
+
     /// Changes one entry, or what a partition means.
     pub fn change(&mut self, r: &mut Rng, id: u64) {
         let p = r.below(6) as i32;
         match (r.below(20), self.entries.get_mut(&p)) {
             (0, _) => self.topic_id += u128::from(r.chance(30)),
             (1, _) => drop(self.names.insert(p, format!("key-{id}"))),
+            (2 | 3, _) if self.has_values => drop(self.values.insert(p, format!("value-{id}"))),
             (2..=5, _) => drop(self.entries.remove(&p)),
             (6..=14, Some(x)) => x.standby = !x.standby,
             _ => {
                 let (standby, from) = (r.chance(50), r.chance(50).then(|| "host:80".into()));
                 let partition = part(p).partition;
-                self.entries
-                    .insert(p, UpcomingPartition { partition, key: None, id, standby, from });
+                self.entries.insert(
+                    p,
+                    UpcomingPartition { partition, key: None, value: None, id, standby, from },
+                );
             }
         }
     }
 
-    /// Adds the entries and the names to a response with an assignment.
-    pub fn add_to(&self, response: &mut HeartbeatResponse) {
+    /// Adds the entries and the names to a response with an assignment, and the values of what is
+    /// newer than the request's revision.
+    pub fn add_to(&self, request: &HeartbeatRequest, response: &mut HeartbeatResponse) {
         let Some(assignment) = &mut response.assignment else { return };
+        let value = |p: i32, since: u64| {
+            self.values.get(&p).filter(|_| Some(since) >= request.assignment_revision).cloned()
+        };
         for t in assignment {
             t.topic_id = hex128(self.topic_id);
             for x in &mut t.partitions {
                 x.key = self.names.get(&number(&t.topic, x.partition)).cloned();
+                x.value = value(number(&t.topic, x.partition), x.token);
             }
         }
         let mut by: BTreeMap<String, Vec<UpcomingPartition>> = BTreeMap::new();
         for (p, x) in &self.entries {
             let key = self.names.get(p).cloned();
-            by.entry(part(*p).topic).or_default().push(UpcomingPartition { key, ..x.clone() });
+            by.entry(part(*p).topic).or_default().push(UpcomingPartition {
+                key,
+                value: value(*p, x.id),
+                ..x.clone()
+            });
         }
         let topic = |(topic, partitions)| UpcomingTopic {
             topic,

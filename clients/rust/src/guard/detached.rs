@@ -1,15 +1,15 @@
 //! Guards without a member, for the unit tests of programs.
 
 use super::{Cell, Guard, Lease, OffsetStore};
-use crate::{clock::Nanos, error::Error, offsets::rejection, partition::Partition};
+use crate::{clock::Nanos, error::Error, keys::Key, offsets::rejection, partition::Partition};
 use baton_api_types::{CommittedOffset, code};
 use std::sync::{Arc, Mutex, PoisonError, atomic::Ordering::SeqCst};
 
 impl Guard {
-    pub(crate) fn detached(partition: Partition, key: Option<&str>, token: u64) -> Guard {
+    pub(crate) fn detached(partition: Partition, key: Option<Key>, token: u64) -> Guard {
         let lease = Lease::new("group", true, OffsetStore::Memory(MemoryOffset::default()));
         lease.deadline.store(Nanos::MAX, SeqCst);
-        let cell = Cell::new(token, key.map(Into::into), Nanos::MAX, false);
+        let cell = Cell::new(token, key, Nanos::MAX, false);
         let guard = Guard { partition, cell, lease: Arc::new(lease) };
         guard.allow_publishing();
         guard

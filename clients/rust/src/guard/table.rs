@@ -3,7 +3,7 @@
 use super::{Cell, Guard, Lease, OffsetStore, Stalls};
 use crate::{
     clock::{self, Nanos},
-    keys::KeyNames,
+    keys::Key,
     meter::{Metering, Rates},
     offsets::Offsets,
     partition::{Granted, Partition},
@@ -51,8 +51,8 @@ impl Table {
     /// What the log calls a grant that is not stopped yet.
     pub fn name(&self, (p, token): &Granted) -> String {
         let cells = self.cells();
-        let key = cells.get(p).filter(|cell| cell.token == *token).and_then(|c| c.key.as_deref());
-        key.map_or_else(|| p.to_string(), String::from)
+        let key = cells.get(p).filter(|cell| cell.token == *token).and_then(|c| c.key.as_ref());
+        key.map_or_else(|| p.to_string(), |key| key.name.to_string())
     }
     /// As [`name`](Self::name), with the tokens.
     pub fn names(&self, granted: &[Granted]) -> Vec<(String, u64)> {
@@ -100,13 +100,17 @@ impl Table {
         self.lease.deadline.store(deadline, SeqCst);
     }
     /// Adds grants. Their guards are only for `on_assigned`, until [`open`](Self::open).
-    pub fn grant(&self, granted: &[Granted], names: &KeyNames) -> Vec<Guard> {
+    pub fn grant(
+        &self,
+        granted: &[Granted],
+        key_of: impl Fn(&Granted) -> Option<Key>,
+    ) -> Vec<Guard> {
         let mut cells = self.cells();
         granted
             .iter()
             .map(|grant @ (p, token)| {
-                let key = names.get(grant);
-                self.keys().extend(key.clone().map(|key| (key, p.clone())));
+                let key = key_of(grant);
+                self.keys().extend(key.as_ref().map(|key| (key.name.clone(), p.clone())));
                 let cell = Cell::new(*token, key, Nanos::MAX, self.closed.load(SeqCst));
                 if let Some(old) = cells.insert(p.clone(), cell.clone()) {
                     old.stop();
@@ -179,8 +183,8 @@ impl Table {
                 cell.stop();
                 let mut keys = self.keys();
                 // The key may have returned under another number.
-                if let Some(key) = cell.key.as_ref().filter(|key| keys.get(*key) == Some(p)) {
-                    keys.remove(key);
+                if let Some(key) = cell.key.as_ref().filter(|key| keys.get(&key.name) == Some(p)) {
+                    keys.remove(&key.name);
                 }
             }
         }
@@ -216,7 +220,7 @@ mod tests {
         let identity = Identity { member_id: "m".into(), incarnation: 1, commit_seq: 0 };
         let table = Table::new("g", true, Arc::new(Offsets::new("g", http, identity)));
         let granted = [(Partition::new("t", 0), 5)];
-        let guard = table.grant(&granted, &KeyNames::default()).remove(0);
+        let guard = table.grant(&granted, |_| None).remove(0);
         assert!(guard.check().is_err());
         table.renew(Nanos::MAX);
         assert!(guard.check().is_err() && table.take_lapse());

@@ -5,7 +5,6 @@ use crate::{
     credentials::Credentials,
     guard::Guard,
     http::HttpClient,
-    keys::KeyNames,
     meter::Meter,
     offsets::{Identity, Offsets},
 };
@@ -27,7 +26,7 @@ impl Worker {
         let identity = Identity { member_id: "m".into(), incarnation: 1, commit_seq: 0 };
         let table = Table::new("g", false, Arc::new(Offsets::new("g", http, identity)));
         let granted: Vec<_> = (0..partitions).map(|p| (Partition::new("t", p), 1)).collect();
-        let guards = table.grant(&granted, &KeyNames::default());
+        let guards = table.grant(&granted, |_| None);
         table.open(&guards);
         Worker { table, reporter: Reporter::default(), guards, start: clock::now() }
     }

@@ -14,6 +14,11 @@ impl MemberStateMachine {
         self.deadline
     }
 
+    /// The value of a key in the newest assignment.
+    pub fn value(&self, granted: &Granted) -> Option<&str> {
+        self.values.get(granted)
+    }
+
     /// Treats the lease as expired, for example if the program saw it expire just before a renewal.
     pub fn lapse(&mut self, now: Nanos) {
         self.lose_all(StopReason::Lapsed, now, now, 0);
@@ -77,8 +82,9 @@ impl MemberStateMachine {
     }
 
     /// Stores a newer assignment and starts to apply it.
-    pub(super) fn take_assignment(&mut self, r: HeartbeatResponse, now: Nanos) {
+    pub(super) fn take_assignment(&mut self, mut r: HeartbeatResponse, now: Nanos) {
         self.seen = r.assignment_revision;
+        self.values.complete(&mut r);
         self.take_upcoming(&r);
         self.assignment = grants(&r).collect();
         self.statements.given_up.retain(|p, (token, _)| self.assignment.get(p) == Some(token));

@@ -51,6 +51,7 @@ fn ok(epoch: i32, revision: u64, assigned: &[(i32, u64)], pending: &[i32]) -> He
     let partitions = assigned
         .iter()
         .map(|(partition, token)| AssignedPartition {
+            value: None,
             partition: *partition,
             token: *token,
             key: None,

@@ -21,6 +21,7 @@ pub struct Preparation {
     pub partition: Partition,
     pub id: u64,
     pub key: Option<String>,
+    pub value: Option<String>,
     /// No move waits for it.
     pub is_standby: bool,
     /// The address of the member that works on the partition.
@@ -116,12 +117,18 @@ impl MemberStateMachine {
         for t in r.upcoming.iter().filter(|_| self.upcoming.hand_over.is_none()) {
             for x in &t.partitions {
                 let partition = Partition::new(t.topic.clone(), x.partition);
-                let is_same = |e: &Entry| e.preparation.id == x.id && e.is_for(&t.topic_id, &x.key);
+                let is_same =
+                    |e: &Entry| e.preparation.id == x.id && e.is_for(&t.topic_id, &x.key, &x.value);
                 let kept = remove_if(&mut old, &partition, is_same);
-                let (key, from, is_standby) = (x.key.clone(), x.from.clone(), x.standby);
-                let preparation =
-                    Preparation { partition: partition.clone(), id: x.id, key, is_standby, from };
-                if !is_standby && kept.as_ref().is_some_and(|e| e.preparation.is_standby) {
+                let preparation = Preparation {
+                    partition: partition.clone(),
+                    id: x.id,
+                    key: x.key.clone(),
+                    value: x.value.clone(),
+                    is_standby: x.standby,
+                    from: x.from.clone(),
+                };
+                if !x.standby && kept.as_ref().is_some_and(|e| e.preparation.is_standby) {
                     urgent.push(preparation.clone());
                 }
                 let (topic_id, has_started) = (t.topic_id.clone(), kept.is_some());
@@ -174,9 +181,11 @@ impl MemberStateMachine {
 }
 
 impl Entry {
-    /// A topic can be created again, and the number of a key can get another name.
-    fn is_for(&self, topic_id: &str, key: &Option<String>) -> bool {
-        self.topic_id == topic_id && self.preparation.key == *key
+    /// A topic can be created again, and the number of a key can get another name or value.
+    fn is_for(&self, topic_id: &str, key: &Option<String>, value: &Option<String>) -> bool {
+        self.topic_id == topic_id
+            && self.preparation.key == *key
+            && self.preparation.value == *value
     }
 }
 
@@ -192,7 +201,7 @@ fn take_granted(
     for t in r.assignment.iter().flatten() {
         for x in &t.partitions {
             let p = Partition::new(t.topic.clone(), x.partition);
-            let entry = remove_if(entries, &p, |e| e.is_for(&t.topic_id, &x.key));
+            let entry = remove_if(entries, &p, |e| e.is_for(&t.topic_id, &x.key, &x.value));
             granted.extend(entry.map(|e| (p, e)));
         }
     }

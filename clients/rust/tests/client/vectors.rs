@@ -19,9 +19,12 @@ fn recorded_steps_are_up_to_date() {
     if Command::new("gzip").arg("--version").output().is_err() {
         return baton_testkit::skip("the steps are not compared, gzip is not installed").unwrap();
     }
-    for (name, kind) in
-        [("member", Plain), ("member-partitions", Statements), ("member-upcoming", Upcoming)]
-    {
+    for (name, kind) in [
+        ("member", Plain),
+        ("member-partitions", Statements),
+        ("member-upcoming", Upcoming),
+        ("member-values", Values),
+    ] {
         let recorded = recorded(name);
         assert!(recorded.len() >= 40, "{name} has {} walks", recorded.len());
         for (line, walk) in recorded.iter().zip(generator::walks(kind, recorded.len() as u64)) {

@@ -82,7 +82,7 @@ pub fn rebalance(draft: &mut Draft, group: &GroupId) -> Result<Response, GroupEr
     require_no_pause(draft, g)?;
     require_current_metadata(draft)?;
     // Operators request a rebalance after fixing a fault, so every member gets its share again.
-    forget_given_up(draft, u64::MAX);
+    forget_given_up(draft, u64::MAX, None);
     draft.effects.push(Effect::NoteHealth(HealthChange::Repaired));
     start_rebalance(draft, group, HistoryKind::Rebalance, draft.rebalance_request(), None);
     update_target(draft);

@@ -57,8 +57,10 @@ pub fn health_view(
     let failing = stalls.partition_point(|(_, x)| x.error.is_some());
     let Findings { mut doubts, probes, .. } = checkup.findings(group);
     // No member gets a working partition until the probe, or another partition, has started.
-    for id in group.members.keys().filter(|_| probes == Some(0) && failing > 0) {
-        doubts.entry(id.clone()).or_insert(Doubt::Failed);
+    for (id, member) in group.members.iter().filter(|_| failing > 0) {
+        if member.profile.served_pools().all(|pool| probes.get(pool) == Some(&0)) {
+            doubts.entry(id.clone()).or_insert(Doubt::Failed);
+        }
     }
     let members = |on_probation| {
         let chosen =

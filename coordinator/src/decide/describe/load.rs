@@ -15,7 +15,8 @@ const LARGEST_MAX: usize = 500;
 /// The maximum number of hot partitions that are listed as problems.
 const HOT_MAX: usize = 10;
 
-/// `per_member` is the load that one member should carry.
+/// `per_member` is the load that one member should carry. With `pool`, only its keys and members
+/// count.
 pub fn load_view(
     group: &Group,
     default_assignor: &str,
@@ -23,13 +24,21 @@ pub fn load_view(
     of: &Measurements,
     per_member: Option<f64>,
     only_key: Option<KeyName>,
+    pool: Option<&PoolName>,
 ) -> LoadView {
     if let Some(problem) = unused(group, default_assignor) {
         return LoadView { problems: vec![problem], ..LoadView::default() };
     }
     let history = &of.measured.history;
     let mut view = LoadView { problems: missing_measurements(group, of), ..LoadView::default() };
-    let input = AssignmentInput::of(group, &group.topics, image);
+    let mut input = AssignmentInput::of(group, &group.topics, image);
+    if let Some(pool) = pool
+        && !input.restrict_to(pool)
+    {
+        let detail = format!("the pool {pool} has no keys or no members");
+        view.problems = vec![LoadProblem { kind: LoadProblemKind::NoReports, detail }];
+        return view;
+    }
     let Some(w) = Weighed::of(group, &input, of) else { return view };
     let owners = w.present_owners();
     view.unit = Some(w.shares.unit);
@@ -42,11 +51,11 @@ pub fn load_view(
     let stalled = w.members.iter().zip(w.stalled(&owners, &w.shares.recent));
     let stalled: Vec<MemberId> = stalled.filter(|(_, is)| *is).map(|(m, _)| (*m).clone()).collect();
     // The load of a stalled member is missing, which is no reason to scale in.
-    let failing = failing(group, of);
+    let failing = failing(group, of, pool);
     let is_missing = !stalled.is_empty() || failing.is_some();
     view.problems.extend(failing);
     let least = if !is_missing { 1 } else { w.members.len() };
-    let least = least.max(members_with_room(group, w.partitions.len())) as u64;
+    let least = least.max(members_with_room(group, w.partitions.len(), pool)) as u64;
     view.problems.extend((!stalled.is_empty()).then(|| LoadProblem {
         kind: LoadProblemKind::NoReports,
         detail: format!(
@@ -74,10 +83,12 @@ pub fn load_view(
 }
 
 /// The load is a mean of the last minute, so it is too low for that long after a failure.
-fn failing(group: &Group, of: &Measurements) -> Option<LoadProblem> {
+fn failing(group: &Group, of: &Measurements, pool: Option<&PoolName>) -> Option<LoadProblem> {
     let checkup = &of.checkup;
     let is_recent = |at| checkup.now < at + (RECENT_SLOTS as u64 + 1) * SLOT_MS;
-    let is_failing = checkup.health.stalls(group).any(|(_, stall)| stall.error.is_some());
+    let counts = |p: &Partition| pool.is_none_or(|pool| group.pool_of(p) == pool);
+    let is_failing =
+        checkup.health.stalls(group).any(|(p, stall)| stall.error.is_some() && counts(p));
     (is_failing || checkup.health.recovered_at.is_some_and(is_recent)).then(|| LoadProblem {
         kind: LoadProblemKind::NoReports,
         detail: "handlers are failing or have just recovered, so some load is missing".into(),
@@ -85,9 +96,10 @@ fn failing(group: &Group, of: &Measurements) -> Option<LoadProblem> {
 }
 
 /// The number of members that the partitions need if each takes the highest `max_partitions`.
-fn members_with_room(group: &Group, partitions: usize) -> usize {
+fn members_with_room(group: &Group, partitions: usize, pool: Option<&PoolName>) -> usize {
     let maximum = |m: &Shared<Member>| m.profile.max_partitions.map_or(usize::MAX, |n| n as usize);
-    partitions.div_ceil(group.members.values().map(maximum).max().unwrap_or(usize::MAX).max(1))
+    let members = group.members.values().filter(|m| pool.is_none_or(|pool| m.profile.serves(pool)));
+    partitions.div_ceil(members.map(maximum).max().unwrap_or(usize::MAX).max(1))
 }
 
 fn members(weighed: &Weighed, owners: &[Option<usize>], history: &History) -> Vec<MemberLoad> {

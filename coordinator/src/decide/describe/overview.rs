@@ -3,7 +3,7 @@
 
 use super::silence::Silence;
 use crate::{
-    command::{Stalls, describe_missing},
+    command::{Stalls, describe_missing, list_names},
     consumer_protocol::ConsumerProtocolAssignment,
     decide::{
         streams,
@@ -181,6 +181,15 @@ fn permanent_defect(group: &Group, image: &Metadata, unowned: u64) -> Option<Str
             return Some(format!("no member gets {keys}: start workers with the `keys` option"));
         }
         _ => {}
+    }
+    if group.target_inputs.unserved > 0 {
+        let pools = group.unserved_pools();
+        return Some(format!(
+            "no member serves the {} {}, with {}: start workers with the `pools` option",
+            if pools.len() == 1 { "pool" } else { "pools" },
+            list_names(pools.keys().map(PoolName::as_str), pools.len() as u64),
+            count(group.target_inputs.unserved as usize, "key")
+        ));
     }
     if group.target_inputs.unplaced > 0 {
         let noun = if group.topics.keys().all(TopicName::is_keys) { "key" } else { "partition" };

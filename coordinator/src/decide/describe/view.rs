@@ -150,7 +150,7 @@ fn details(group: &Group, member: &Member, times: &LeaderTimes, image: &Metadata
         joined_at_ms: joined_at_ms(member, times, image),
         session_ms: member.session_enforced_ms,
         standby: member.as_streams().map(|s| s.standby.clone()).unwrap_or_default(),
-        profile: member.profile,
+        profile: member.profile.clone(),
         hands_over: member.hands_over(),
         upcoming: preparations(group, member, times),
     }
@@ -200,7 +200,6 @@ pub fn group_view(
         partitions
             .insert(p.clone(), OwnerView { partition: p.clone(), owner, token, state: o.state });
     }
-    let keys = stored_group.keys.iter().flat_map(|table| table.all());
     GroupView {
         group: group.clone(),
         state: state(stored_group, times),
@@ -222,17 +221,23 @@ pub fn group_view(
             .collect(),
         paused_for_ms: stored_group.pause.map(|p| p.remaining_ms(times.now_ms)),
         is_streams: stored_group.is_streams(),
-        keys: keys.map(|(number, key)| (*number, key.name.clone())).collect(),
+        keys: key_names(stored_group),
         unplaced: stored_group.target_inputs.unplaced,
         health: health(stored_group, times, image),
+        unserved_pools: stored_group.unserved_pools(),
     }
+}
+
+fn key_names(group: &Group) -> BTreeMap<i32, KeyName> {
+    let keys = group.keys.iter().flat_map(|table| table.all());
+    keys.map(|(number, key)| (*number, key.name.clone())).collect()
 }
 
 /// A group does not count as stable while more moves are expected, because programs stop waiting
 /// for a drain once it is stable.
 fn state(group: &Group, times: &LeaderTimes) -> GroupState {
-    let is_draining = times.checkup.awaits_start(group)
-        && group.members.values().any(|m| m.draining && !m.assigned.is_empty());
+    let mut drained = group.members.values().filter(|m| m.draining).flat_map(|m| m.assigned.keys());
+    let is_draining = drained.any(|p| times.checkup.awaits_start(group, group.pool_of(p)));
     match group.state() {
         GroupState::Stable if is_draining => GroupState::Reconciling,
         state => state,

@@ -87,6 +87,9 @@ fn validate(draft: &Draft, heartbeat: &Heartbeat) -> Result<(), GroupError> {
     }
     validate_statements(heartbeat)?;
     validate_join_fields(heartbeat)?;
+    if !heartbeat.profile.pools.is_empty() {
+        require_values_and_pools(draft)?;
+    }
     check_assignor(draft.context.limits, heartbeat.assignor.as_ref())?;
     if heartbeat.epoch == 0
         && heartbeat.subscribed_topics.is_none()
@@ -107,6 +110,7 @@ fn validate_join_fields(heartbeat: &Heartbeat) -> Result<(), GroupError> {
         ("address", heartbeat.client.address.is_some()),
         ("prepares", heartbeat.profile.prepares),
         ("max_partitions", heartbeat.profile.max_partitions.is_some()),
+        ("pools", !heartbeat.profile.pools.is_empty()),
     ];
     let field = of_joins.into_iter().find(|(_, is_set)| *is_set).map(|(field, _)| field);
     if let Some(field) = field.filter(|_| heartbeat.epoch != 0) {
@@ -114,6 +118,9 @@ fn validate_join_fields(heartbeat: &Heartbeat) -> Result<(), GroupError> {
     }
     if heartbeat.profile.max_partitions == Some(0) {
         return invalid("max_partitions", "it must be at least 1");
+    }
+    if heartbeat.singleton && !heartbeat.profile.pools.is_empty() {
+        return invalid("pools", "a singleton job has no pools");
     }
     Ok(())
 }

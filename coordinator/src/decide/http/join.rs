@@ -7,7 +7,7 @@ use crate::{
         crashes::{Crash, record_crash},
         errors::*,
         joins::replace_static_member,
-        metadata::{Bump, metadata_is_current, refresh_metadata, start_rebalance},
+        metadata::{Bump, metadata_is_current, refresh_metadata, revoke, start_rebalance},
         removal::{Removal, partitions_of, release_holds, remove_member},
         subscription::update_member_metadata,
         tombstones::{begin_claimants, may_have_claimed, record_claim},
@@ -224,11 +224,23 @@ fn rejoin_static_member(
 ) -> Result<JoinOutcome, GroupError> {
     replace_static_member(draft, group, holder, &heartbeat.member, heartbeat.incarnation);
     let unresolved = update_metadata(draft, group, heartbeat)?;
+    revoke_foreign_keys(draft, &heartbeat.member);
     if heartbeat.profile.prepares {
         let cause = format!("{} has returned and has prepared nothing yet", heartbeat.member);
         start_rebalance(draft, group, HistoryKind::Returned, cause, Some(&heartbeat.member));
     }
     Ok(JoinOutcome { released: Vec::new(), unresolved })
+}
+
+/// A returning process never hears of the keys of its place that are outside its pools (`safety.md`
+/// 51).
+fn revoke_foreign_keys(draft: &mut Draft, id: &MemberId) {
+    let (Some(group), Some(member)) = (draft.group(), draft.member(id)) else { return };
+    let foreign = member.assigned.keys().filter(|p| group.is_foreign(&member.profile, p));
+    let foreign: Vec<Partition> = foreign.cloned().collect();
+    if !foreign.is_empty() {
+        revoke(draft, id.clone(), foreign);
+    }
 }
 
 /// Whether the target still fits a member that joins again with this metadata.

@@ -19,7 +19,7 @@ pub fn stated_metadata(heartbeat: &Heartbeat) -> MetadataUpdate {
         rebalance_timeout_ms: heartbeat.rebalance_timeout_ms,
         client: (heartbeat.epoch == 0).then(|| heartbeat.client.clone()),
         streams: None,
-        profile: (heartbeat.epoch == 0).then_some(heartbeat.profile),
+        profile: (heartbeat.epoch == 0).then(|| heartbeat.profile.clone()),
     }
 }
 

@@ -16,6 +16,7 @@ use crate::{
     records::*,
     types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::*, statements::*},
 };
+use std::collections::BTreeMap;
 
 /// Records what a heartbeat of a current member states, if it is new.
 pub fn record_statements(draft: &mut Draft, group: &GroupId, heartbeat: &Heartbeat) {
@@ -78,10 +79,13 @@ fn runs(heartbeat: &Heartbeat, partition: &Partition) -> bool {
 /// Revokes the partitions, takes those still being worked on, and gives other members priority. If
 /// no other member can own a partition, it returns to the member under a new token.
 fn give_up(draft: &mut Draft, heartbeat: &Heartbeat, partitions: &[Partition]) {
-    let (id, Some(first), Some(g)) = (&heartbeat.member, partitions.first(), draft.group()) else {
-        return;
-    };
-    let is_outage = draft.checkup().is_outage(g, &first.topic);
+    let (id, Some(g)) = (&heartbeat.member, draft.group()) else { return };
+    let checkup = draft.checkup();
+    let mut by_pool: BTreeMap<PoolName, (bool, Vec<Partition>)> = BTreeMap::new();
+    for p in partitions {
+        let entry = by_pool.entry(g.pool_of(p).clone());
+        entry.or_insert_with(|| (checkup.is_outage(g, p), Vec::new())).1.push(p.clone());
+    }
     let (cause, keys) =
         (describe(g, heartbeat, partitions), g.key_names(partitions.iter()).into_values());
     // During a pause no target follows that could find another owner.
@@ -91,12 +95,14 @@ fn give_up(draft: &mut Draft, heartbeat: &Heartbeat, partitions: &[Partition]) {
     } else {
         draft.bump_epoch(HistoryKind::GivenUp, cause, Some(id));
         draft.name_keys(keys);
-        // In an outage no move helps, and the group should be balanced when the outage ends.
-        if is_outage {
-            forget_given_up(draft, u64::MAX);
-        } else {
-            let entries = judge_give_ups(draft, id, partitions);
-            update_statements(draft, id, |s| s.given_up.extend(entries));
+        for (pool, (is_outage, partitions)) in by_pool {
+            // In an outage no move helps, and the pool should be balanced when the outage ends.
+            if is_outage {
+                forget_given_up(draft, u64::MAX, Some(&pool));
+            } else {
+                let entries = judge_give_ups(draft, id, &partitions);
+                update_statements(draft, id, |s| s.given_up.extend(entries));
+            }
         }
     }
     let running: Vec<Partition> =

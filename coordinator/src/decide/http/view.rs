@@ -29,9 +29,25 @@ pub fn heartbeat_view(group: &Group, member: &Member, heartbeat: &Heartbeat) -> 
         pending_revocation: revoking.cloned().collect(),
         taken: taken.cloned().collect(),
         topic_ids,
+        values: if current { BTreeMap::new() } else { new_values(group, member, heartbeat) },
         upcoming,
         ..brief_heartbeat_view(group, member, heartbeat)
     }
+}
+
+/// A value is fixed for a grant or a preparation, so the member needs it only until it has applied
+/// the revision that brought it.
+fn new_values(group: &Group, member: &Member, heartbeat: &Heartbeat) -> BTreeMap<i32, KeyValue> {
+    let Some(table) = group.keys.as_ref().filter(|table| table.value_bytes() > 0) else {
+        return BTreeMap::new();
+    };
+    let granted = member.assigned.iter().map(|(p, grant)| (p, grant.granted_at));
+    let asked = member.upcoming.iter().map(|(p, preparation, _)| (p, preparation.id));
+    granted
+        .chain(asked)
+        .filter(|(p, since)| p.topic.is_keys() && *since > heartbeat.assignment_revision)
+        .filter_map(|(p, _)| Some((p.partition, table.value(p.partition)?.clone())))
+        .collect()
 }
 
 fn upcoming(group: &Group, member: &Member) -> BTreeMap<Partition, UpcomingView> {
@@ -67,6 +83,7 @@ pub fn brief_heartbeat_view(
         taken: BTreeSet::new(),
         topic_ids: BTreeMap::new(),
         keys: BTreeMap::new(),
+        values: BTreeMap::new(),
         upcoming: BTreeMap::new(),
         accepts_load: group.balances_by_load(),
         waited_at_most_ms: heartbeat.wait_ms.min(wait_max_ms(member.session_advertised_ms)),

@@ -1,0 +1,108 @@
+//! The values and pools in a change of keys (`safety.md` 51).
+//!
+//! A new value restarts the key: its grant is revoked together with the change. A new pool only
+//! starts a rebalance, so the key is handed over like any other.
+
+use super::{errors::invalid, metadata::revoke};
+use crate::{
+    command::*,
+    draft::Draft,
+    records::KeysChanged,
+    types::{ids::*, keys::*, pools::*, state::*},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a change does to the value and the pool of one key. None: it stays as it is.
+pub struct NewOptions<'a> {
+    pub value: Option<&'a KeyValue>,
+    pub pool: Option<&'a PoolName>,
+}
+
+impl<'a> NewOptions<'a> {
+    /// `removed` is what the key had when it was last removed.
+    pub fn of(
+        table: &KeyTable,
+        name: &KeyName,
+        change: &'a KeysChange,
+        removed: Option<&'a RemovedKey>,
+    ) -> Self {
+        let number = table.find(name).map(|(number, _)| number);
+        let restored = removed.filter(|_| change.restores && number.is_none());
+        let value = change.values.get(name).or(restored.and_then(|key| key.value.as_ref()));
+        let pool = change.pools.get(name).or(restored.and_then(|key| key.pool.as_ref()));
+        let old_value = number.and_then(|number| table.value(number)).map_or("", KeyValue::as_str);
+        let old_pool = number.map_or(default_pool(), |number| table.pool(number));
+        Self {
+            value: value.filter(|value| value.as_str() != old_value),
+            pool: pool.filter(|pool| *pool != old_pool),
+        }
+    }
+}
+
+/// Refuses values and pools that the group cannot have.
+pub fn check_limits(table: &KeyTable, record: &KeysChanged) -> Result<(), GroupError> {
+    let exceeded = |limit: &str, max: usize| {
+        Err(GroupError::LimitReached { limit: limit.into(), max: max as u64 })
+    };
+    if table.is_singleton && !record.pools.is_empty() {
+        return invalid("pool", "the key of a singleton job has no pool");
+    }
+    if record.values.is_empty() && record.pools.is_empty() {
+        return Ok(());
+    }
+    let removed: BTreeSet<i32> = record.removed.iter().copied().collect();
+    let size = |value: &KeyValue| value.as_str().len();
+    let dropped = removed.iter().chain(record.values.keys()).filter_map(|n| table.value(*n));
+    let dropped: usize = dropped.map(size).sum();
+    let added: usize = record.values.values().map(size).sum();
+    if table.value_bytes() + added - dropped > VALUES_MAX {
+        return exceeded("the size in bytes of the group's values", VALUES_MAX);
+    }
+    if record.pools.is_empty() {
+        return Ok(());
+    }
+    let stays = |number: &i32| !removed.contains(number) && !record.pools.contains_key(number);
+    let kept = table.pools().iter().filter(|(number, _)| stays(number));
+    let pools: BTreeSet<&PoolName> = kept.chain(&record.pools).map(|(_, pool)| pool).collect();
+    if pools.len() > GROUP_POOLS_MAX {
+        return exceeded("pools of the group", GROUP_POOLS_MAX);
+    }
+    Ok(())
+}
+
+/// Why the change looks like a mistake: a list with a wrong column, or a misspelled pool.
+pub fn reason_for_force(
+    group: &Group,
+    change: &KeysChange,
+    record: &KeysChanged,
+    view: &KeysChangeView,
+) -> Option<String> {
+    let (changed, count) = (view.changed.count, group.keys_count() as u64);
+    if change.replaces && 2 * changed > count {
+        return Some(format!("the list changes the values of {changed} of {count} keys"));
+    }
+    let is_in_use = |p: &Partition| group.is_assignable(p) && group.owners.contains_key(p);
+    let mut moving = record.pools.iter().filter(|(n, _)| is_in_use(&key_partition(**n))).peekable();
+    moving.peek()?;
+    let served = group.served_pools();
+    let (number, pool) = moving.find(|(_, pool)| !served.contains(pool))?;
+    let key = group.label(&key_partition(*number));
+    Some(format!("no member serves the pool {pool}, so the key \"{key}\" would stop"))
+}
+
+/// Revokes the keys whose values are about to change. A static member that is away gets new tokens
+/// when it returns.
+pub fn revoke_changed(draft: &mut Draft, record: &KeysChanged) {
+    let Some(group) = draft.group() else { return };
+    let mut revocations: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
+    for partition in record.values.keys().copied().map(key_partition) {
+        if let Some((id, member)) = group.serving_member(&partition)
+            && member.assigned.contains_key(&partition)
+        {
+            revocations.entry(id.clone()).or_default().push(partition);
+        }
+    }
+    for (member, revoked) in revocations {
+        revoke(draft, member, revoked);
+    }
+}
