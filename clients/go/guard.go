@@ -60,6 +60,9 @@ func newGuard(ctx context.Context, owner hook.Owner, place hook.Place, token int
 // Key is the name of the key, or empty for a partition of a topic.
 func (g *Guard) Key() string { return g.place.Key }
 
+// Value is the key's value, or empty. It is fixed for this grant: a change restarts the handler.
+func (g *Guard) Value() string { return g.place.Value }
+
 // Topic is the topic of the partition, or "@keys".
 func (g *Guard) Topic() string { return g.place.Topic }
 

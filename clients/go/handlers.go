@@ -52,7 +52,7 @@ func newHandlers(l *lease) *handlers {
 // of returns the work of those grants that have one.
 func (h *handlers) of(grants []machine.Grant) (found []*work) {
 	for _, g := range grants {
-		if w := h.all[idOf(h.place(g.Partition, g.Key))]; w != nil && w.grant.Token == g.Token {
+		if w := h.all[idOf(h.place(g.Partition, g.Key, g.Value))]; w != nil && w.grant.Token == g.Token {
 			found = append(found, w)
 		}
 	}
@@ -77,7 +77,7 @@ func (h *handlers) start(grants []machine.Grant) {
 
 func (h *handlers) startOne(g machine.Grant, end time.Duration) *work {
 	w := &work{lease: h.lease, grant: g, grantedAt: clock.Now(), done: make(chan struct{})}
-	w.guard, w.cancel = newGuard(h.ctx, h.lease, h.place(g.Partition, g.Key), g.Token)
+	w.guard, w.cancel = newGuard(h.ctx, h.lease, h.place(g.Partition, g.Key, g.Value), g.Token)
 	w.guard.end.Store(int64(end))
 	w.guard.load.isUsed = &h.meter.hasOwnUnit
 	w.lacksState.Store(h.program.prepare != nil)

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"strconv"
 	"time"
+	"unicode/utf8"
 
 	"baton/internal/transport"
 )
@@ -29,6 +30,17 @@ type Keys struct {
 	restore   bool
 }
 
+// A KeySpec is a key with its details. An existing key keeps those that have their zero value.
+type KeySpec struct {
+	Key string `json:"key"`
+	// Value is configuration for the key's owner: at most 1 KiB, and no secret. A new value restarts
+	// the key, and an empty one removes the value.
+	Value *string `json:"value,omitempty"`
+	// Pool restricts the key to the members that serve it. A new key is in the pool "default".
+	Pool   string `json:"pool,omitempty"`
+	Weight int    `json:"weight,omitempty"`
+}
+
 // A KeysChange says what a change did. Each list has the first 1,000 names.
 type KeysChange struct {
 	// Count is the number of keys afterwards.
@@ -40,6 +52,12 @@ type KeysChange struct {
 	// Reweighted are existing keys whose weight has changed.
 	Reweighted      []string `json:"reweighted"`
 	ReweightedCount int      `json:"reweighted_count"`
+	// Changed are existing keys whose value has changed.
+	Changed      []string `json:"changed"`
+	ChangedCount int      `json:"changed_count"`
+	// Moved are existing keys whose pool has changed.
+	Moved      []string `json:"moved"`
+	MovedCount int      `json:"moved_count"`
 }
 
 // A KeyInfo is a key with its owner.
@@ -53,6 +71,9 @@ type KeyInfo struct {
 	Token    int64  `json:"token"`
 	// Offset is nil if none is committed.
 	Offset *int64 `json:"offset"`
+	Value  string `json:"value"`
+	// Pool is empty for the default pool.
+	Pool string `json:"pool"`
 }
 
 // NewKeys checks the settings and does not connect yet.
@@ -65,16 +86,21 @@ func NewKeys(group string, connection Connection) (*Keys, error) {
 }
 
 // WithRestore returns a Keys that shares k's connections. By default, a key that is added within a
-// day of its removal gets its offset, weight and suspension back. With false, it starts fresh.
+// day of its removal gets its offset, value, pool, weight and suspension back. With false, it
+// starts fresh.
 func (k *Keys) WithRestore(restore bool) *Keys {
 	changed := *k
 	changed.restore = restore
 	return &changed
 }
 
-// restoreQuery is always sent, because the default of Baton 0.8 is false.
-func (k *Keys) restoreQuery() string {
-	return "?restore=" + strconv.FormatBool(k.restore)
+// query always states restore, because the default of Baton 0.8 is false.
+func (k *Keys) query(force bool) string {
+	query := "?restore=" + strconv.FormatBool(k.restore)
+	if force {
+		query += "&force=true"
+	}
+	return query
 }
 
 // Add adds keys, and creates the group if necessary. It restores removed keys: see [Keys.WithRestore].
@@ -96,7 +122,7 @@ func (k *Keys) add(ctx context.Context, weight *int, names []string) (KeysChange
 	for i, name := range names {
 		keys[i] = key{name, weight}
 	}
-	return k.change(ctx, http.MethodPatch, k.restoreQuery(), map[string]any{"add": keys}, names)
+	return k.change(ctx, http.MethodPatch, k.query(false), map[string]any{"add": keys}, names)
 }
 
 // Remove removes keys, which can be restored for a day. Unknown names are ignored.
@@ -107,11 +133,31 @@ func (k *Keys) Remove(ctx context.Context, names ...string) (KeysChange, error) 
 // Replace replaces all keys. Removing more than half of them needs force. It restores removed keys,
 // as [Keys.Add] does.
 func (k *Keys) Replace(ctx context.Context, names []string, force bool) (KeysChange, error) {
-	query := k.restoreQuery()
-	if force {
-		query += "&force=true"
+	return k.change(ctx, http.MethodPut, k.query(force), map[string]any{"keys": append([]string{}, names...)}, names)
+}
+
+// AddSpecs is like [Keys.Add], and sets values, pools and weights. Moving a working key to a pool
+// without members needs force.
+func (k *Keys) AddSpecs(ctx context.Context, keys []KeySpec, force bool) (KeysChange, error) {
+	return k.changeSpecs(ctx, http.MethodPatch, "add", keys, force)
+}
+
+// ReplaceSpecs is like [Keys.Replace], for keys as in [Keys.AddSpecs]. Changing the values of more
+// than half of the keys needs force too.
+func (k *Keys) ReplaceSpecs(ctx context.Context, keys []KeySpec, force bool) (KeysChange, error) {
+	return k.changeSpecs(ctx, http.MethodPut, "keys", keys, force)
+}
+
+func (k *Keys) changeSpecs(ctx context.Context, method, field string, keys []KeySpec, force bool) (KeysChange, error) {
+	names := make([]string, len(keys))
+	for i, key := range keys {
+		// JSON would replace the invalid bytes.
+		if key.Value != nil && !utf8.ValidString(*key.Value) {
+			return KeysChange{}, ErrInvalidSetting.with("the value of %.80q is not UTF-8", key.Key)
+		}
+		names[i] = key.Key
 	}
-	return k.change(ctx, http.MethodPut, query, map[string]any{"keys": append([]string{}, names...)}, names)
+	return k.change(ctx, method, k.query(force), map[string]any{field: append([]KeySpec{}, keys...)}, names)
 }
 
 // List returns all keys, ordered by name. A group that does not exist has none.

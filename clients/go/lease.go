@@ -255,6 +255,6 @@ func (l *lease) applyEffects() {
 	}
 }
 
-func (l *lease) place(p machine.Partition, key string) hook.Place {
-	return hook.Place{Group: l.options.Group, Topic: p.Topic, Partition: p.Number, Key: key}
+func (l *lease) place(p machine.Partition, key, value string) hook.Place {
+	return hook.Place{Group: l.options.Group, Topic: p.Topic, Partition: p.Number, Key: key, Value: value}
 }

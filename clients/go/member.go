@@ -50,8 +50,8 @@ func Singleton(ctx context.Context, options Options, handler Handler) error {
 
 // JoinSingleton is like [Singleton], but returns at once, as [Join] does.
 func JoinSingleton(ctx context.Context, options Options, handler Handler) (*Member, error) {
-	if len(options.Topics) > 0 {
-		return nil, ErrInvalidSetting.with("a singleton cannot have Topics")
+	if len(options.Topics) > 0 || len(options.Pools) > 0 {
+		return nil, ErrInvalidSetting.with("a singleton cannot have Topics or Pools")
 	}
 	p := handler.program()
 	options.Keys, p.isSingleton = true, true

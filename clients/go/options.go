@@ -24,6 +24,8 @@ type Options struct {
 	Group string
 	// Keys makes the member work on the named keys of the group.
 	Keys bool
+	// Pools are the pools whose keys this process may get. They need Keys. Default: the pool "default".
+	Pools []string
 	// Topics are the topics whose partitions the group works on.
 	Topics []string
 	// Address is where this process accepts requests, such as 10.0.3.4:8080. A [Router] returns it.
@@ -84,6 +86,10 @@ func (o Options) check() error {
 	if !o.Keys && len(o.Topics) == 0 {
 		problems = append(problems, ErrInvalidSetting.with("set Keys or Topics"))
 	}
+	isInvalid := func(pool string) bool { return !topicName.MatchString(pool) }
+	if len(o.Pools) > 0 && (!o.Keys || len(o.Pools) > 100 || slices.ContainsFunc(o.Pools, isInvalid)) {
+		problems = append(problems, ErrInvalidSetting.with(`Pools needs Keys, and at most 100 names of letters, digits, ".", "_" and "-"`))
+	}
 	for _, topic := range o.Topics {
 		problems = append(problems, checkTopic(topic))
 	}
@@ -143,6 +149,7 @@ func (o Options) machineConfig(p program) machine.Config {
 			Singleton:          p.isSingleton,
 			Prepares:           p.prepare != nil,
 			MaxPartitions:      min(o.MaxPartitions, math.MaxInt32),
+			Pools:              slices.Clone(o.Pools),
 		},
 		MemberID:         cmp.Or(o.MemberID, defaultMemberID()),
 		RandomID:         o.MemberID == "",

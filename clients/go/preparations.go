@@ -82,7 +82,7 @@ func (p *preparations) add(all []machine.Preparation) {
 		if e == nil {
 			e = &preparation{}
 			p.entries[x.Partition] = e
-			added = append(added, p.lease.place(x.Partition, x.Key))
+			added = append(added, p.lease.place(x.Partition, x.Key, x.Value))
 		}
 		p.dequeue(e)
 		e.Preparation = x
@@ -165,7 +165,7 @@ func (p *preparations) startNext() {
 		for queue.Len() > 0 && len(p.running) < p.lease.options.PrepareConcurrency {
 			e := queue.Front().Value.(*preparation)
 			p.dequeue(e)
-			upcoming := newUpcoming(p.lease.place(e.Partition, e.Key), e.Standby, e.From)
+			upcoming := newUpcoming(p.lease.place(e.Partition, e.Key, e.Value), e.Standby, e.From)
 			e.load = p.call(upcoming, func(load *loading) { p.finished(e, load) })
 			p.running[e.load] = true
 		}

@@ -68,6 +68,9 @@ func (u *Upcoming) update(standby bool, source string) {
 // Key is the name of the key, or empty for a partition of a topic.
 func (u *Upcoming) Key() string { return u.place.Key }
 
+// Value is the key's value, or empty. The state is discarded if the value changes.
+func (u *Upcoming) Value() string { return u.place.Value }
+
 // Topic is the topic of the partition, or "@keys".
 func (u *Upcoming) Topic() string { return u.place.Topic }
 

@@ -86,6 +86,28 @@ def patch(server: Server, group: str, **body: object) -> None:
     wait_until(lambda: server.call("PATCH", f"/v1/groups/{group}/keys", body))
 
 
+def test_a_key_reaches_its_pool_with_its_value_and_restarts_with_a_new_one(
+    server: Server, worker: Callable[..., Process], change: Change, name: str
+) -> None:
+    def configure(method: str) -> None:
+        assert outcomes(change([f"{name}:{method}"]), 1) == {f"{name}:{method}": "ok"}
+
+    configure("add-spec")
+    plain = worker("warm", TOPIC="")
+    eu = worker("warm", TOPIC="", POOLS="eu asia")
+    assert eu.wait_for("value") == [["acme", "red"]]
+    configure("replace-spec")
+    assert eu.wait_for("value", 2) == eu.events("next") == [["acme", "red"], ["acme", "blue"]]
+    first, second = (int(token) for _, token in eu.events("start"))
+    assert first < second and len(eu.events("end")) == 1
+    assert [words[3] for words in plain.wait_for("prepare")] == ["bolt"]
+    acme = server.call("GET", f"/v1/groups/{name}/keys")["items"][0]
+    assert (acme["pool"], acme["weight"]) == ("eu", 2)
+
+    patch(server, name, add=[{"key": "acme", "pool": "default"}])
+    assert plain.wait_for("value") == plain.events("next") == [["acme", "blue"]]
+
+
 def test_a_key_that_returns_is_restored_unless_it_is_to_start_fresh(
     server: Server, change: Change, name: str
 ) -> None:

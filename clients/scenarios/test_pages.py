@@ -6,6 +6,7 @@ import re
 import signal
 import urllib.request
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -144,6 +145,32 @@ def test_a_prepared_worker_catches_up(pages_server, example, accounts, file):
     printed = [(w[1], int(w[3])) for process in (first, second) for w in process.events("balance")]
     stored = "select tenant, row_number() over (partition by tenant) from entry"
     assert sorted(printed) == sorted(accounts.execute(stored))
+
+
+def test_a_device_moves_to_another_region_and_gets_another_url(
+    pages_server: Server, example: Callable[..., Process], tmp_path: Path
+) -> None:
+    urls = {}
+    for name in ("DOOR", "YARD", "NEW"):
+        (tmp_path / name).write_text(name)
+        urls[f"{name}_URL"] = (tmp_path / name).as_uri()
+
+    def wait_for_reading(process: Process, *words: str) -> None:
+        wait_until(lambda: list(words) in process.events("read"))
+
+    run_command(pages_server, "devices door --pool eu", **urls)
+    run_command(pages_server, "devices yard --pool us", **urls)
+    eu, us = example("poll.py", REGION="eu"), example("poll.py", REGION="us")
+    wait_for_reading(eu, "door", "DOOR")
+    wait_for_reading(us, "yard", "YARD")
+    assert ["door", "DOOR"] not in us.events("read")
+    run_command(pages_server, "devices door --pool us")
+    wait_for_reading(us, "door", "DOOR")
+    run_command(pages_server, "devices door --value", **urls)
+    wait_for_reading(us, "door", "NEW")
+    eu.stop()
+    us.stop()
+    assert {tuple(words) for words in eu.events("read")} == {("door", "DOOR")}
 
 
 def test_the_settings_for_standbys(pages_server):

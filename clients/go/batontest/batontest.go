@@ -16,6 +16,8 @@ import (
 type Options struct {
 	Group, Key, Topic string
 	Partition         int
+	// Value is the key's value.
+	Value string
 	// Token is 1 by default.
 	Token int64
 	// Standby and Source are for [NewUpcoming].
@@ -27,7 +29,7 @@ func (o Options) place() hook.Place {
 	if o.Key != "" {
 		o.Topic = machine.KeysTopic
 	}
-	return hook.Place{Group: cmp.Or(o.Group, "group"), Topic: cmp.Or(o.Topic, "topic"), Partition: o.Partition, Key: o.Key}
+	return hook.Place{Group: cmp.Or(o.Group, "group"), Topic: cmp.Or(o.Topic, "topic"), Partition: o.Partition, Key: o.Key, Value: o.Value}
 }
 
 // A Grant is a key or partition that the test owns until [Grant.TakeAway]. Call the handler with

@@ -55,6 +55,14 @@ def test_the_resource_of_a_key(group, key, resource):
     assert testing.guard("t", 1, group="g").resource == "g/t:1"
 
 
+def test_values_and_pools_are_reported_and_listed(keys: baton.Keys) -> None:
+    keys.add(["acme", baton.KeySpec("bolt", value="blue")], value="red", pool="eu")
+    change = keys.add("acme", value="", pool="default")
+    assert (change.changed, change.moved_count) == (["acme"], 1)
+    assert [(key.value, key.pool) for key in keys.list()] == [(None, None), ("blue", "eu")]
+    assert testing.guard(key="acme", value="red").value == "red"
+
+
 @pytest.mark.parametrize(
     ("wrong", "hint"),
     [

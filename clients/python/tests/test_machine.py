@@ -13,7 +13,7 @@ from baton_client._upcoming import Discard, Prepare, Use
 VECTORS = Path(__file__).parents[2] / "vectors"
 # With a coordinator that does not accept statements about partitions, with one that does, and with
 # one that also asks for preparations. The last file has every error in every state.
-FILES = ["member", "member-partitions", "member-upcoming", "member-errors"]
+FILES = ["member", "member-partitions", "member-upcoming", "member-values", "member-errors"]
 
 
 def plain(effect):
@@ -35,7 +35,8 @@ def plain(effect):
         case m.Refused(problem):
             return [name, problem["code"]]
         case Prepare(items):
-            return [name, [[*x.partition, x.id, x.key, x.is_standby, x.source] for x in items]]
+            rows = [[*x.partition, x.id, x.key, x.is_standby, x.source, x.value] for x in items]
+            return [name, [row if row[-1] else row[:-1] for row in rows]]
         case Use(ids) | Discard(ids):
             return [name, granted(ids)]
         case m.Joined():
@@ -102,9 +103,13 @@ def test_steps_are_equal(walk):
         for beat in (sent, expected):
             if isinstance(beat, dict):  # Fields with their default may be absent.
                 beat["body"] = {"predecessor_dead": False, "wait_ms": 0} | beat["body"]
+        effects = machine.take_effects()
+        grants = [g for effect in effects if isinstance(effect, m.Grant) for g in effect.granted]
+        values = [value for g in grants if (value := machine.values.get(g))]
+        assert values == step.get("values", []), f"step {number}"
         got = (
             sent,
-            [plain(effect) for effect in machine.take_effects()],
+            [plain(effect) for effect in effects],
             machine.next_wakeup(),
             machine.can_leave(),
             len(draws),

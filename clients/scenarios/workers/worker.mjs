@@ -24,6 +24,7 @@ const options = {
   rack: env.RACK,
   assignor: env.ASSIGNOR,
   address: env.ADDRESS,
+  pools: env.POOLS?.split(' '),
   maxPartitions: number('MAX_PARTITIONS'),
   prepareConcurrency: number('PREPARE_CONCURRENCY'),
   rebalanceTimeout: number('REBALANCE_TIMEOUT_MS'),
@@ -62,9 +63,10 @@ function compute(ms) {
 
 const journalSize = () => (env.JOURNAL && existsSync(env.JOURNAL) ? statSync(env.JOURNAL).size : 0);
 
-async function prepare({ partition, standby, source, key }) {
+async function prepare({ partition, standby, source, key, value }) {
   const size = journalSize();
   print('prepare', partition, standby ? 'standby' : 'move', source ?? 'none', key ?? 'none');
+  if (value) print('next', key, value);
   if (existsSync('broken')) throw new Error('the snapshot is missing');
   // The process may exit meanwhile.
   while (existsSync('hold')) await pause(POLL_MS, undefined, { ref: false });
@@ -78,6 +80,7 @@ function discard({ partition, size }) {
 
 function warm(guard, { size }) {
   print('state', guard.partition, size, journalSize());
+  if (guard.value) print('value', guard.key, guard.value);
   return loop(guard, undefined, () => env.JOURNAL && appendFileSync(env.JOURNAL, '.'));
 }
 
@@ -212,10 +215,17 @@ function printRecord(record, guard) {
   print('record', guard.partition, record.offset, record.value);
 }
 
+const LISTS = {
+  replace: ['acme', 'bolt'],
+  'add-spec': { key: 'acme', value: 'red', pool: 'eu', weight: 2 },
+  'replace-spec': [{ key: 'acme', value: 'blue' }, 'bolt'],
+};
+
 async function changeKeys(request) {
   const [group, method, fresh] = request.split(':');
-  const names = method === 'replace' ? ['acme', 'bolt'] : ['acme'];
-  const change = new Keys(group)[method](names, fresh && { restore: false });
+  const names = LISTS[method] ?? ['acme'];
+  const [call, spec] = method.split('-');
+  const change = new Keys(group)[call](names, spec ? { force: true } : fresh && { restore: false });
   print('changed', request, await change.then(() => 'ok', codeOf));
 }
 

@@ -20,6 +20,10 @@ from baton_client import kafka, postgres
 INTERVAL = int(os.environ.get("INTERVAL_MS", 100)) / 1_000
 MONTH = 30 * 86_400
 POLL = 0.05
+SPECS = {
+    "add-spec": baton.KeySpec("acme", value="red", pool="eu", weight=2),
+    "replace-spec": [baton.KeySpec("acme", value="blue"), "bolt"],
+}
 CALLS = itertools.count(1)
 JOURNAL = os.environ.get("JOURNAL")
 LARGE_RESULT = "select pg_sleep(0.01), repeat('x', 1000000) from generate_series(1, 300)"
@@ -36,6 +40,7 @@ def count(option: str) -> dict[str, int]:
 OPTIONS = {
     "group": os.environ["GROUP"],
     **({"topic": os.environ["TOPIC"]} if os.environ["TOPIC"] else {"keys": True}),
+    "pools": os.environ.get("POOLS", "").split() or None,
     "rack": os.environ.get("RACK"),
     "assignor": os.environ.get("ASSIGNOR"),
     "address": os.environ.get("ADDRESS"),
@@ -190,6 +195,8 @@ def begin_prepare(upcoming: baton.Upcoming) -> tuple[int, int]:
     state = upcoming.partition, journal_size()
     kind = "standby" if upcoming.standby else "move"
     say("prepare", upcoming.partition, kind, upcoming.source or "none", upcoming.key or "none")
+    if upcoming.value:
+        say("next", upcoming.key, upcoming.value)
     if Path("broken").exists():
         raise FileNotFoundError("the snapshot is missing")
     return state
@@ -214,6 +221,8 @@ def discard(state: tuple[int, int]) -> None:
 def begin_warm(guard: baton.Guard, state: tuple[int, int]) -> None:
     say("start", guard.partition, guard.token)
     say("state", *state, journal_size())
+    if guard.value:
+        say("value", guard.key, guard.value)
 
 
 def use_warm(guard: baton.Guard) -> None:
@@ -342,6 +351,8 @@ def plan_change(request: str, suffix: str = "") -> Callable[[], Any]:
     group, method, *flags = request.split(":")
     options = seconds("timeout", "TIMEOUT_MS") | ({"restore": False} if flags else {})
     names = ["acme", "bolt"] if method == "replace" else ["acme"]
+    if method in SPECS:
+        method, names, options = method.removesuffix("-spec"), SPECS[method], {"force": True}
     return partial(getattr(baton.Keys(group), method + suffix), names, **options)
 
 

@@ -51,6 +51,8 @@ export class Guard {
     readonly token: number,
     /** The name of the key; undefined for a partition of a topic. */
     readonly key?: string,
+    /** The key's value, if it has one. It is fixed for this grant: a change restarts the handler. */
+    readonly value?: string,
   ) {
     this.#owner = owner;
     mark(this, GUARD);

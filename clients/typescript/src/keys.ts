@@ -12,6 +12,26 @@ const ATTEMPT_MS = 5_000;
 /** One name, or any number of names. */
 export type Names = string | Iterable<string>;
 
+/** A key to add or to list. An existing key keeps whatever is left out. */
+export interface KeySpec {
+  key: string;
+  /** Configuration for its owner: at most 1 KiB, and no secret. An empty one removes the value. */
+  value?: string | undefined;
+  /** Only members that serve this pool get the key. A new key is in the pool `default`. */
+  pool?: string | undefined;
+  weight?: number | undefined;
+}
+
+/** One key, or any number of keys. */
+export type KeySpecs = string | KeySpec | Iterable<string | KeySpec>;
+
+/** `value`, `pool` and `weight` apply to every key that has none of its own. */
+export interface AddOptions extends Omit<KeySpec, 'key'> {
+  /** Allows moving a working key to a pool without members. */
+  force?: boolean | undefined;
+  restore?: boolean | undefined;
+}
+
 /** What a change did. Each list has the first 1,000 names. */
 export interface KeysChange {
   /** The number of keys afterwards. */
@@ -23,6 +43,12 @@ export interface KeysChange {
   /** Existing keys whose weight changed. */
   reweighted: string[];
   reweightedCount: number;
+  /** Existing keys whose value changed. Absent if there are none. */
+  changed?: string[];
+  changedCount?: number;
+  /** Existing keys whose pool changed. Absent if there are none. */
+  moved?: string[];
+  movedCount?: number;
 }
 
 /** A key with its owner. */
@@ -34,6 +60,9 @@ export interface KeyInfo {
   address: string | null;
   token: number | null;
   offset: number | null;
+  value?: string;
+  /** Absent for the default pool. */
+  pool?: string;
 }
 
 /**
@@ -54,22 +83,15 @@ export class Keys {
   }
 
   /**
-   * Adds keys, creating the group if necessary. For an existing key, it only updates the weight.
+   * Adds keys, creating the group if necessary. For an existing key, it only updates what is given.
+   * A new value restarts the key.
    *
-   * A key that was removed within the last day gets its offset, weight and suspension back. With
-   * `restore: false`, it starts fresh.
+   * A key that was removed within the last day gets its offset, value, pool, weight and suspension
+   * back. With `restore: false`, it starts fresh.
    */
-  async add(
-    names: Names,
-    options: { weight?: number | undefined; restore?: boolean | undefined } = {},
-  ): Promise<KeysChange> {
-    const { weight } = options;
-    // JSON would turn NaN into null, which means no weight.
-    if (weight !== undefined && !Number.isInteger(weight)) {
-      throw invalidSetting('weight must be an integer');
-    }
-    const add = listOf(names).map((key) => ({ key, weight }));
-    return this.#change('PATCH', restoreQuery(options.restore), { add }, add.length);
+  async add(names: KeySpecs, options: AddOptions = {}): Promise<KeysChange> {
+    const add = specsOf(names, options);
+    return this.#change('PATCH', queryOf(options), { add }, add.length);
   }
 
   /** Removes keys, which can be restored for a day. Unknown names are ignored. */
@@ -78,14 +100,19 @@ export class Keys {
     return this.#change('PATCH', '', { remove }, remove.length);
   }
 
-  /** Replaces all keys. Removing more than half of them needs `force`. `restore` is as in `add`. */
+  /**
+   * Replaces all keys. Removing more than half of them, or changing their values, needs `force`. The
+   * options are otherwise as in `add`.
+   */
   async replace(
-    names: Names,
+    names: KeySpecs,
     options: { force?: boolean | undefined; restore?: boolean | undefined } = {},
   ): Promise<KeysChange> {
-    const keys = listOf(names);
-    const query = restoreQuery(options.restore) + (options.force === true ? '&force=true' : '');
-    return this.#change('PUT', query, { keys }, keys.length);
+    // Baton 0.8 accepts only names.
+    const keys = specsOf(names, {}).map((spec) =>
+      (spec.value ?? spec.pool ?? spec.weight) === undefined ? spec.key : spec,
+    );
+    return this.#change('PUT', queryOf(options), { keys }, keys.length);
   }
 
   /** All keys, ordered by name. A group that does not exist has none. */
@@ -98,7 +125,9 @@ export class Keys {
       if (failure) throw new BatonError(failure.code, failure.message);
       for (const item of body['items'] as Item[]) {
         const { key, weight, state, member_id: memberId, address, token, offset } = item;
-        all.push({ key, weight, state, memberId, address, token, offset });
+        const { value, pool } = item;
+        const details = { ...(value && { value }), ...(pool && { pool }) };
+        all.push({ key, weight, state, memberId, address, token, offset, ...details });
       }
       if (typeof body['next'] !== 'string') return all;
       query = `?page=${encodeURIComponent(body['next'])}`;
@@ -120,6 +149,14 @@ export class Keys {
       removedCount: body['removed_count'] as number,
       reweighted: body['reweighted'] as string[],
       reweightedCount: body['reweighted_count'] as number,
+      ...('changed' in body && {
+        changed: body['changed'] as string[],
+        changedCount: body['changed_count'] as number,
+      }),
+      ...('moved' in body && {
+        moved: body['moved'] as string[],
+        movedCount: body['moved_count'] as number,
+      }),
     };
   }
 
@@ -129,10 +166,25 @@ export class Keys {
   }
 }
 
-/** It is always sent, because the default of Baton 0.8 is false. */
-function restoreQuery(restore: unknown = true): string {
+/** `restore` is always sent, because the default of Baton 0.8 is false. */
+function queryOf({ force, restore = true }: { force?: unknown; restore?: unknown }): string {
   if (typeof restore !== 'boolean') throw invalidSetting('restore must be true or false');
-  return `?restore=${String(restore)}`;
+  return `?restore=${String(restore)}${force === true ? '&force=true' : ''}`;
+}
+
+function specsOf(keys: KeySpecs, defaults: Omit<KeySpec, 'key'>): KeySpec[] {
+  const isOne = typeof keys === 'string' || !(Symbol.iterator in Object(keys));
+  const items = (isOne ? [keys] : [...(keys as Iterable<unknown>)]) as (string | KeySpec)[];
+  return items.map((item) => {
+    const spec = 'key' in Object(item) ? (item as KeySpec) : { key: item as string };
+    const { key, value = defaults.value, pool = defaults.pool, weight = defaults.weight } = spec;
+    checkKey(key);
+    // JSON would turn NaN into null, which means no weight.
+    if (weight !== undefined && !Number.isInteger(weight)) {
+      throw invalidSetting('weight must be an integer');
+    }
+    return { key, value, pool, weight };
+  });
 }
 
 function listOf(names: Names): string[] {

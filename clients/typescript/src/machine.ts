@@ -5,6 +5,7 @@
 import { compare, key, REASON_CHARS } from './machine/partition.js';
 import { UpcomingPartitions } from './machine/upcoming.js';
 import type { Preparation, PreparationId, UpcomingTopic } from './machine/upcoming.js';
+import { Values } from './machine/values.js';
 import { isOverload, Strain } from './strain.js';
 
 const RETRY_MIN = 50;
@@ -80,7 +81,7 @@ export interface Topic {
 interface AssignedTopic {
   topic: string;
   topic_id: string;
-  partitions: { partition: number; token: number; key?: string }[];
+  partitions: { partition: number; token: number; key?: string; value?: string }[];
 }
 export interface Response {
   member_epoch: number;
@@ -172,6 +173,7 @@ export class Machine {
   #rejoinAfter = 0;
   readonly #effects: Effect[] = [];
   readonly #upcoming = new UpcomingPartitions(this.#effects);
+  readonly values = new Values();
   /** The member stops. It waits for its successors `until`, and can work `worksUntil`. */
   #handOver: { until: number; worksUntil: number } | undefined;
 
@@ -617,6 +619,7 @@ export class Machine {
   /** Stores a newer assignment. */
   #takeAssignment(response: Response): void {
     this.seen = response.assignment_revision;
+    this.values.complete(response);
     this.#upcoming.take(response.assignment, this.#handOver ? [] : (response.upcoming ?? []));
     const items: Granted[] = (response.assignment ?? []).flatMap(({ topic, partitions }) =>
       partitions.map(({ partition, token }): Granted => [topic, partition, token]),

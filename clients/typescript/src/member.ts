@@ -8,7 +8,7 @@ import { leaseNow, now, sharedClock, STEP } from './clock.js';
 import { adopt, BatonError, describe, hasMark, invalidSetting, Lost, mark } from './errors.js';
 import { sleep, TIMER_MAX, type CommittedOffset, type Guard, type Owner } from './guard.js';
 import type { Answer, Failure } from './http.js';
-import { Keys, type KeysChange, type Names } from './keys.js';
+import { Keys, type AddOptions, type KeysChange, type KeySpecs, type Names } from './keys.js';
 import { SharedLoads } from './load.js';
 import { list, Log } from './log.js';
 import type { Config } from './machine.js';
@@ -85,6 +85,7 @@ export class Member<State = void> {
         address: options.address ?? undefined,
         prepares: options.prepare ? true : undefined,
         max_partitions: options.maxPartitions ?? undefined,
+        pools: options.pools ? [options.pools].flat() : undefined,
       },
       group: options.group,
       http: httpSettings(options),
@@ -176,10 +177,7 @@ export class Member<State = void> {
   }
 
   /** Like `Keys.add`, for the member's group. */
-  async addKeys(
-    names: Names,
-    options: { weight?: number | undefined; restore?: boolean | undefined } = {},
-  ): Promise<KeysChange> {
+  async addKeys(names: KeySpecs, options: AddOptions = {}): Promise<KeysChange> {
     this.#keys ??= new Keys(this.group, this.#options);
     return this.#keys.add(names, options);
   }

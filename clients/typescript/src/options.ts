@@ -30,6 +30,8 @@ export interface Options<State = void> extends Connection {
   group: string;
   /** Work on the named keys of the group. */
   keys?: boolean | undefined;
+  /** The pools whose keys this process may get. Needs `keys`. Default: the pool `default`. */
+  pools?: string | string[] | undefined;
   /** The topic or topics whose partitions the group works on. Required without `keys`. */
   topic?: string | string[] | undefined;
   /** Where this process accepts requests, such as `10.0.3.4:8080`. A `Router` returns this text. */
@@ -104,6 +106,10 @@ const FUNCTION: Rule = [
 const RULES: Record<keyof Options, Rule> = {
   group: NAME,
   keys: ['true or false', (value) => typeof value === 'boolean'],
+  pools: [
+    '1 to 100 names of letters, digits, ".", "_" and "-"',
+    (value) => isOneOrMore(value, isTopic) && [value].flat().length <= 100,
+  ],
   address: NAME,
   topic: [
     'one or more names of 1 to 249 letters, digits, ".", "_" and "-"',
@@ -151,6 +157,7 @@ export function checkOptions<State>(options: Options<State>): string[] {
   }
   checkValues(values);
   if (!values['keys'] && !values['topic']) throw invalidSetting('set `keys: true` or a `topic`');
+  if (values['pools'] && !values['keys']) throw invalidSetting('`pools` needs `keys: true`');
   if (values['discard'] && !values['prepare']) throw invalidSetting('`discard` needs `prepare`');
   return Object.keys(values).filter((name) => !Object.hasOwn(RULES, name));
 }

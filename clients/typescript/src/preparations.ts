@@ -116,8 +116,8 @@ export class Preparations {
     early: Load | undefined,
     work: (state: unknown) => unknown,
   ): Promise<unknown> {
-    const { topic, partition, key } = guard;
-    const load = early ?? this.#call([topic, partition, 0, key ?? null, false, null]);
+    const { topic, partition, key, value } = guard;
+    const load = early ?? this.#call([topic, partition, 0, key ?? null, false, null, value]);
     load.upcoming.standby = false;
     const result = await new Promise<Awaited<Load['result']> | undefined>((resolve) => {
       const stop = (): void => {
@@ -200,10 +200,18 @@ export class Preparations {
     this.#prepared = [];
   }
 
-  #call([topic, partition, , key, standby, from]: Preparation): Load {
+  #call([topic, partition, , key, standby, from, value]: Preparation): Load {
     const { group, prepare } = this.context;
     const source = from ?? undefined;
-    const upcoming = new Upcoming(group, topic, partition, key ?? undefined, standby, source);
+    const upcoming = new Upcoming(
+      group,
+      topic,
+      partition,
+      key ?? undefined,
+      standby,
+      source,
+      value,
+    );
     const result = Promise.resolve(upcoming)
       .then(prepare)
       .then(

@@ -22,7 +22,7 @@ export async function run<State = void>(
 export async function singleton<State = void>(
   handler: Handler<State>,
   name: string,
-  options: Omit<Options<State>, 'group' | 'keys' | 'topic'> = {},
+  options: Omit<Options<State>, 'group' | 'keys' | 'pools' | 'topic'> = {},
 ): Promise<void> {
   const all = { ...options, group: name, keys: true, topic: undefined };
   await leaveAtSignals(new Member(handler, all, true));

@@ -65,8 +65,14 @@ export class SharedTimes {
   }
 }
 
-/** What the machine calls `Granted`, with the name if it is a key. */
-export type Grant = [topic: string, partition: number, token: number, key?: string | undefined];
+/** What the machine calls `Granted`, with a key's name. Only a new grant needs the value. */
+export type Grant = [
+  topic: string,
+  partition: number,
+  token: number,
+  key?: string | undefined,
+  value?: string | undefined,
+];
 export interface Place {
   topic: string;
   partition: number;
@@ -91,6 +97,7 @@ export interface ThreadData {
     address: string | undefined;
     prepares: true | undefined;
     max_partitions: number | undefined;
+    pools: string[] | undefined;
   };
   group: string;
   http: Settings;

@@ -11,6 +11,7 @@ export class TestGuard extends Guard {
   constructor(
     options: {
       key?: string;
+      value?: string;
       topic?: string;
       partition?: number;
       token?: number;
@@ -19,7 +20,7 @@ export class TestGuard extends Guard {
   ) {
     const owner = new TestOwner(options.group ?? 'group');
     const topic = options.key === undefined ? (options.topic ?? 'topic') : KEYS_TOPIC;
-    super(owner, topic, options.partition ?? 0, options.token ?? 1, options.key);
+    super(owner, topic, options.partition ?? 0, options.token ?? 1, options.key, options.value);
     this.#owner = owner;
   }
 
@@ -45,6 +46,7 @@ export class TestUpcoming extends Upcoming {
   constructor(
     options: {
       key?: string;
+      value?: string;
       topic?: string;
       partition?: number;
       group?: string;
@@ -54,7 +56,7 @@ export class TestUpcoming extends Upcoming {
   ) {
     const { key, partition = 0, group = 'group', standby = false, source } = options;
     const topic = key === undefined ? (options.topic ?? 'topic') : KEYS_TOPIC;
-    super(group, topic, partition, key, standby, source);
+    super(group, topic, partition, key, standby, source, options.value);
   }
 }
 

@@ -290,8 +290,8 @@ function take(granted: Granted): { granted: Grant; slot: number; isStalled: bool
   meter.grant(slot, granted);
   const key = granted[0] === KEYS_TOPIC ? assignedKeys.get(granted[1]) : undefined;
   slots.set(name(granted), { slot, key });
-  const grant = withKey(granted);
-  return { granted: grant, slot, isStalled: stalls.noteGrant(grant) };
+  const isStalled = stalls.noteGrant(withKey(granted));
+  return { granted: [...granted, key, machine.values.get(...granted)], slot, isStalled };
 }
 
 function withKey(granted: Granted): Grant {

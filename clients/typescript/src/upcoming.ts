@@ -20,6 +20,8 @@ export class Upcoming {
     public standby: boolean,
     /** The `address` of the process that works on it, to copy state from. */
     public source: string | undefined,
+    /** The key's value, if it has one. The state is discarded if the value changes. */
+    readonly value?: string,
   ) {
     mark(this, UPCOMING);
   }

@@ -184,8 +184,8 @@ export class Handlers {
       .map(({ guard }) => grantOf(guard));
   }
 
-  #start([topic, partition, token, key]: Grant, slot: number, hasStalled: boolean): void {
-    const guard = new Guard(this.context.owner, topic, partition, token, key);
+  #start([topic, partition, token, key, value]: Grant, slot: number, hasStalled: boolean): void {
+    const guard = new Guard(this.context.owner, topic, partition, token, key, value);
     const name = idOf(guard);
     // The handler or requests of an earlier grant may still run. Two grants must not work at once.
     const earlier = this.#work.get(name);
@@ -449,6 +449,6 @@ function refuseGenerator(value: unknown): void {
   }
 }
 
-function grantOf({ topic, partition, token, key }: Guard): Grant {
-  return [topic, partition, token, key];
+function grantOf({ topic, partition, token, key, value }: Guard): Grant {
+  return [topic, partition, token, key, value];
 }

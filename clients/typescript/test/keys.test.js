@@ -51,6 +51,19 @@ test('the resource of a key is unambiguous', () => {
   }
 });
 
+test('values and pools are reported and listed', options, async () => {
+  const keys = new Keys('values', connection);
+  await keys.add(['acme', { key: 'bolt', value: 'blue' }], { value: 'red', pool: 'eu' });
+  const { changed, movedCount } = await keys.add('acme', { value: '', pool: 'default' });
+  assert.deepEqual([changed, movedCount], [['acme'], 1]);
+  const [acme, bolt] = await keys.list();
+  assert.deepEqual(
+    [acme.value, acme.pool, bolt.value, bolt.pool],
+    [undefined, undefined, 'blue', 'eu'],
+  );
+  assert.equal(new TestGuard({ key: 'acme', value: 'red' }).value, 'red');
+});
+
 test('keys are added, listed, replaced and removed', options, async () => {
   const keys = new Keys('a/table', connection);
   assert.deepEqual(await keys.list(), []);

@@ -7,7 +7,7 @@ import { Machine } from '../dist/machine.js';
 
 // The coordinator is plain, accepts statements about partitions, or also asks for preparations.
 // The last file has every error in every state.
-const files = ['member', 'member-partitions', 'member-upcoming', 'member-errors'];
+const files = ['member', 'member-partitions', 'member-upcoming', 'member-values', 'member-errors'];
 const walks = files.flatMap((name) => {
   const file = new URL(`../../vectors/${name}.jsonl.gz`, import.meta.url);
   const lines = gunzipSync(readFileSync(file)).toString().trim().split('\n');
@@ -67,7 +67,10 @@ for (const walk of walks) {
         canLeave: machine.canLeave(),
         draws: draws.length,
       };
+      const grants = got.effects.flatMap(([kind, items]) => (kind === 'grant' ? items : []));
+      got.values = grants.flatMap((granted) => machine.values.get(...granted) ?? []);
       const wanted = {
+        values: step.values ?? [],
         sent: tidy(step.returns),
         effects: step.effects.map(effect),
         wakeup: step.wakeup === null ? Infinity : ms(step.wakeup),

@@ -17,6 +17,7 @@ const INVALID = {
   cluster: ['production', 7],
   group: ['', 'a\nb'],
   keys: [['acme']],
+  pools: [[], ['a b'], 'without-keys'],
   topic: [undefined, [], 'a b', '@keys'],
   address: ['', 8080],
   memberId: [''],

@@ -21,7 +21,7 @@ type Owner interface {
 type Place struct {
 	Group, Topic string
 	Partition    int
-	Key          string
+	Key, Value   string
 }
 
 var (

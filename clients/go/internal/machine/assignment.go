@@ -85,6 +85,7 @@ func (m *Machine) loseUnlisted(r *Response, now time.Duration) {
 // takeAssignment stores a newer assignment.
 func (m *Machine) takeAssignment(r *Response) {
 	m.seen = r.AssignmentRevision
+	m.values = m.values.complete(r)
 	if m.waitsUntil == Never {
 		m.upcoming.take(r.Assignment, r.Upcoming)
 	} else {
@@ -94,7 +95,7 @@ func (m *Machine) takeAssignment(r *Response) {
 	for _, t := range r.Assignment {
 		for _, x := range t.Partitions {
 			p := Partition{t.Topic, x.Number}
-			m.assignment[p] = Grant{p, x.Token, x.Key}
+			m.assignment[p] = Grant{p, x.Token, x.Key, x.Value}
 		}
 	}
 	for p, g := range m.givenUp {

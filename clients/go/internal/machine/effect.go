@@ -6,15 +6,15 @@ import "time"
 type Grant struct {
 	Partition
 	Token int64
-	// Key is the name, if the partition is a key.
-	Key string
+	// Key and Value are set if the partition is a key, and if that has a value.
+	Key, Value string
 }
 
 // A Preparation asks the member to load a partition that another member may still own.
 type Preparation struct {
 	Partition
-	ID  int64
-	Key string
+	ID         int64
+	Key, Value string
 	// Standby is true while no move waits for it.
 	Standby bool
 	// From is the address of the member that works on the partition.

@@ -73,6 +73,7 @@ type Machine struct {
 	// givenUp has the grants that the member never starts again.
 	givenUp  map[Partition]giveUp
 	upcoming upcoming
+	values   values
 	effects  []Effect
 
 	// jumps is the sum of the wall clock's jumps that is accounted for.

@@ -39,6 +39,7 @@ type step struct {
 	FinishMs             int64  `json:"finish_ms"`
 
 	Returns, Effects any
+	Values           []string
 	Wakeup           *time.Duration
 	CanLeave         bool `json:"can_leave"`
 }
@@ -96,6 +97,9 @@ func recorded(m *Machine, e Effect) []any {
 		item := []any{p.Topic, p.Number, p.ID}
 		if e.Kind == Prepare {
 			item = append(item, orNil(p.Key), p.Standby, orNil(p.From))
+			if p.Value != "" {
+				item = append(item, p.Value)
+			}
 		}
 		items = append(items, item)
 	}
@@ -142,14 +146,20 @@ func replay(t *testing.T, w walk) {
 	for number, s := range w.Steps {
 		draws = s.Random
 		returned, effects, wakeup := carryOut(m, s), []any{}, Never
+		var values []string
 		for _, e := range m.TakeEffects() {
 			effects = append(effects, recorded(m, e))
+			for _, g := range e.Grants {
+				if e.Kind == Granted && g.Value != "" {
+					values = append(values, g.Value)
+				}
+			}
 		}
 		if s.Wakeup != nil {
 			wakeup = *s.Wakeup
 		}
-		got := []any{plain(t, returned), plain(t, effects), m.NextWakeup(), m.CanLeave(), len(draws)}
-		want := []any{plain(t, s.Returns), s.Effects, wakeup, s.CanLeave, 0}
+		got := []any{plain(t, returned), plain(t, effects), m.NextWakeup(), m.CanLeave(), len(draws), values}
+		want := []any{plain(t, s.Returns), s.Effects, wakeup, s.CanLeave, 0, s.Values}
 		if !reflect.DeepEqual(got, want) {
 			t.Fatalf("seed %d, step %d (%s):\n got %v\nwant %v", w.Seed, number, s.Do, got, want)
 		}
@@ -157,7 +167,7 @@ func replay(t *testing.T, w walk) {
 }
 
 func TestStepsEqualThoseOfTheRustLibrary(t *testing.T) {
-	for _, name := range []string{"member", "member-partitions", "member-upcoming", "member-errors"} {
+	for _, name := range []string{"member", "member-partitions", "member-upcoming", "member-values", "member-errors"} {
 		t.Run(name, func(t *testing.T) {
 			file, err := os.Open(fmt.Sprintf("../../../vectors/%s.jsonl.gz", name))
 			if err != nil {

@@ -25,9 +25,10 @@ type entry struct {
 	hasStarted bool
 }
 
-// isFor is needed because a topic can be created again, and a key's number can get another name.
-func (e *entry) isFor(topicID, key string) bool {
-	return e != nil && e.topicID == topicID && e.Key == key
+// isFor is needed because a topic can be created again, and a key's number can get another name
+// or value.
+func (e *entry) isFor(topicID, key, value string) bool {
+	return e != nil && e.topicID == topicID && e.Key == key && e.Value == value
 }
 
 // Prepared reports that a preparation has succeeded, or why it has failed. It can still succeed
@@ -66,7 +67,7 @@ func (u *upcoming) take(assignment, listed []listedTopic) {
 	used, urgent := map[Partition]*entry{}, map[Partition]*entry{}
 	for _, t := range assignment {
 		for _, x := range t.Partitions {
-			if p := (Partition{t.Topic, x.Number}); old[p].isFor(t.TopicID, x.Key) {
+			if p := (Partition{t.Topic, x.Number}); old[p].isFor(t.TopicID, x.Key, x.Value) {
 				used[p] = old[p]
 				delete(old, p)
 			}
@@ -76,8 +77,8 @@ func (u *upcoming) take(assignment, listed []listedTopic) {
 		for _, x := range t.Partitions {
 			p := Partition{t.Topic, x.Number}
 			former := old[p]
-			isKept := former.isFor(t.TopicID, x.Key) && former.ID == x.ID
-			u.entries[p] = &entry{Preparation{p, x.ID, x.Key, x.Standby, x.From}, t.TopicID, isKept}
+			isKept := former.isFor(t.TopicID, x.Key, x.Value) && former.ID == x.ID
+			u.entries[p] = &entry{Preparation{p, x.ID, x.Key, x.Value, x.Standby, x.From}, t.TopicID, isKept}
 			if isKept {
 				delete(old, p)
 			}

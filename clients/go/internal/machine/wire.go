@@ -88,6 +88,7 @@ type Join struct {
 	Singleton          bool     `json:"singleton,omitempty"`
 	Prepares           bool     `json:"prepares,omitempty"`
 	MaxPartitions      int      `json:"max_partitions,omitempty"`
+	Pools              []string `json:"pools,omitempty"`
 }
 
 type giveUp struct {
@@ -130,6 +131,7 @@ type listedTopic struct {
 	Partitions []struct {
 		Number  int    `json:"partition"`
 		Key     string `json:"key"`
+		Value   string `json:"value"`
 		Token   int64  `json:"token"`
 		ID      int64  `json:"id"`
 		Standby bool   `json:"standby"`

@@ -29,7 +29,7 @@ from ._errors import (
 )
 from ._guard import CommittedOffset, Guard
 from ._hashes import partition_of
-from ._keys import KeyInfo, Keys, KeysChange
+from ._keys import KeyInfo, Keys, KeysChange, KeySpec
 from ._loading import Upcoming
 from ._member import Member, Options, connected, ready
 from ._router import Router
@@ -46,6 +46,7 @@ __all__ = [
     "InvalidSetting",
     "KafkaError",
     "KeyInfo",
+    "KeySpec",
     "Keys",
     "KeysChange",
     "Lost",

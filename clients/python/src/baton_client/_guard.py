@@ -57,9 +57,15 @@ class Guard(Waitable):
     """
 
     def __init__(
-        self, owner: Owner, topic: str, partition: int, token: int, key: str | None = None
+        self,
+        owner: Owner,
+        topic: str,
+        partition: int,
+        token: int,
+        key: str | None = None,
+        value: str | None = None,
     ) -> None:
-        super().__init__(topic, partition, key)
+        super().__init__(topic, partition, key, value)
         self.token = token
         self._owner = owner
         self._process = os.getpid()

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import builtins
 from collections.abc import Iterable
-from dataclasses import dataclass, fields
-from typing import TYPE_CHECKING, Any, TypeVar
+from dataclasses import dataclass, field, fields
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 from urllib.parse import quote, urlencode
 
 from ._access import Access, ConnectionOptions
@@ -27,6 +27,21 @@ SECONDS_PER_KEY = 250e-6
 
 
 @dataclass(frozen=True)
+class KeySpec:
+    """A key for `Keys.add` or `Keys.replace`. An existing key keeps whatever is None here."""
+
+    key: str
+    value: str | None = None
+    """Configuration for its owner: at most 1 KiB, and no secret. "" removes the value."""
+    pool: str | None = None
+    """Only members that serve this pool get the key. A new key is in the pool `default`."""
+    weight: int | None = None
+
+
+Specs: TypeAlias = str | KeySpec | Iterable[str | KeySpec]
+
+
+@dataclass(frozen=True)
 class KeysChange:
     """What a change did. Each list has at most 1,000 names; the counts are complete."""
 
@@ -38,6 +53,12 @@ class KeysChange:
     removed_count: int
     reweighted: list[str]
     reweighted_count: int
+    changed: list[str] = field(default_factory=list)
+    """Existing keys that got another value."""
+    changed_count: int = 0
+    moved: list[str] = field(default_factory=list)
+    """Existing keys that got another pool."""
+    moved_count: int = 0
 
 
 @dataclass(frozen=True)
@@ -51,6 +72,9 @@ class KeyInfo:
     address: str | None
     token: int | None
     offset: int | None
+    value: str | None = None
+    pool: str | None = None
+    """None for the default pool."""
 
 
 class Keys:
@@ -75,18 +99,25 @@ class Keys:
 
     def add(
         self,
-        names: str | Iterable[str],
+        names: Specs,
         weight: int | None = None,
         timeout: float = TIMEOUT_SECONDS,
         *,
+        value: str | None = None,
+        pool: str | None = None,
+        force: bool = False,
         restore: bool = True,
     ) -> KeysChange:
-        """Adds one or more keys. For an existing key, it only updates the `weight`, if given.
+        """Adds one or more keys. For an existing key, it only updates what is given.
 
-        A key that was removed within the last day gets its offset, weight and suspension back.
-        With `restore=False`, it starts fresh.
+        `value`, `pool` and `weight` apply to every key whose `KeySpec` has none. A new value
+        restarts the key. Moving a working key to a pool without members needs `force`.
+
+        A key that was removed within the last day gets its offset, value, pool, weight and
+        suspension back. With `restore=False`, it starts fresh.
         """
-        return _parse(KeysChange, self._addition(names, weight, restore).run(timeout))
+        change = self._addition(names, KeySpec("", value, pool, weight), force, restore)
+        return _parse(KeysChange, change.run(timeout))
 
     def remove(self, names: str | Iterable[str], timeout: float = TIMEOUT_SECONDS) -> KeysChange:
         """Removes one or more keys, which can be restored for a day. Unknown names are ignored."""
@@ -94,15 +125,16 @@ class Keys:
 
     def replace(
         self,
-        names: str | Iterable[str],
+        names: Specs,
         force: bool = False,
         timeout: float = TIMEOUT_SECONDS,
         *,
         restore: bool = True,
     ) -> KeysChange:
-        """Makes `names` the group's keys. Removing more than half of the keys needs `force`.
+        """Makes `names` the group's keys. Existing keys keep what their `KeySpec` leaves out.
 
-        `restore` is as in `add`.
+        Removing more than half of the keys, or changing their values, needs `force`. So does moving
+        a working key to a pool without members. `restore` is as in `add`.
         """
         return _parse(KeysChange, self._replacement(names, force, restore).run(timeout))
 
@@ -125,14 +157,18 @@ class Keys:
 
     async def add_async(
         self,
-        names: str | Iterable[str],
+        names: Specs,
         weight: int | None = None,
         timeout: float = TIMEOUT_SECONDS,
         *,
+        value: str | None = None,
+        pool: str | None = None,
+        force: bool = False,
         restore: bool = True,
     ) -> KeysChange:
         """`add` for asyncio."""
-        return _parse(KeysChange, await self._addition(names, weight, restore).run_async(timeout))
+        change = self._addition(names, KeySpec("", value, pool, weight), force, restore)
+        return _parse(KeysChange, await change.run_async(timeout))
 
     async def remove_async(
         self, names: str | Iterable[str], timeout: float = TIMEOUT_SECONDS
@@ -142,7 +178,7 @@ class Keys:
 
     async def replace_async(
         self,
-        names: str | Iterable[str],
+        names: Specs,
         force: bool = False,
         timeout: float = TIMEOUT_SECONDS,
         *,
@@ -157,23 +193,23 @@ class Keys:
         """`list` for asyncio."""
         return await asyncio.to_thread(self.list, prefix, timeout)
 
-    def _addition(self, names: str | Iterable[str], weight: int | None, restore: bool) -> Change:
-        extra = {} if weight is None else {"weight": weight}
-        added = [{"key": name, **extra} for name in _names(names)]
-        return self._change("PATCH", _restore_query(restore), "add", added)
+    def _addition(self, names: Specs, defaults: KeySpec, force: bool, restore: bool) -> Change:
+        added = [_item(defaults) | item for item in _items(names)]
+        return self._change("PATCH", _query(force, restore), "add", added)
 
     def _removal(self, names: str | Iterable[str]) -> Change:
         return self._change("PATCH", "", "remove", _names(names))
 
-    def _replacement(self, names: str | Iterable[str], force: bool, restore: bool) -> Change:
-        query = _restore_query(restore) + ("&force=true" if force else "")
-        return self._change("PUT", query, "keys", _names(names))
+    def _replacement(self, names: Specs, force: bool, restore: bool) -> Change:
+        # Baton 0.8 accepts only names.
+        keys = [item["key"] if len(item) == 1 else item for item in _items(names)]
+        return self._change("PUT", _query(force, restore), "keys", keys)
 
-    def _change(self, method: str, query: str, field: str, items: builtins.list[Any]) -> Change:
+    def _change(self, method: str, query: str, name: str, items: builtins.list[Any]) -> Change:
         tickets = f"{self._group_path}/tickets"
         path = f"{self._group_path}/keys{query}"
         attempt = ATTEMPT_SECONDS + len(items) * SECONDS_PER_KEY
-        return Change(self._caller, tickets, method, path, {field: items}, attempt)
+        return Change(self._caller, tickets, method, path, {name: items}, attempt)
 
 
 def group_path(group: str) -> str:
@@ -188,9 +224,20 @@ def check_name(name: object) -> str:
     return name
 
 
-def _restore_query(restore: bool) -> str:
-    """It is always sent, because the default of Baton 0.8 is false."""
-    return "?restore=true" if restore else "?restore=false"
+def _query(force: bool, restore: bool) -> str:
+    """`restore` is always sent, because the default of Baton 0.8 is false."""
+    return ("?restore=true" if restore else "?restore=false") + ("&force=true" if force else "")
+
+
+def _items(specs: Specs) -> list[Json]:
+    if isinstance(specs, str | bytes) or not isinstance(specs, Iterable):
+        specs = [specs]
+    return [_item(spec if isinstance(spec, KeySpec) else KeySpec(spec)) for spec in specs]
+
+
+def _item(spec: KeySpec) -> Json:
+    check_name(spec.key)
+    return {name: value for name, value in vars(spec).items() if value is not None}
 
 
 def _names(names: str | Iterable[str]) -> list[str]:
@@ -201,4 +248,4 @@ def _names(names: str | Iterable[str]) -> list[str]:
 
 def _parse(kind: type[T], found: Json) -> T:
     """A newer server may send more fields."""
-    return kind(**{field.name: found.get(field.name) for field in fields(kind)})  # type: ignore[arg-type]
+    return kind(**{f.name: found[f.name] for f in fields(kind) if f.name in found})  # type: ignore[arg-type]

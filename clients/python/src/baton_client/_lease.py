@@ -457,8 +457,9 @@ class LeaseKeeper:
             self.deadline = effect.deadline + self._machine.jumps
             self._held_until = effect.deadline
         elif isinstance(effect, Grant):
+            keys, values = self._key_names, self._machine.values
             new = {
-                p: Guard(self, *p, token, self._key_names.get((p, token)))
+                p: Guard(self, *p, token, keys.get((p, token)), values.get((p, token)))
                 for p, token in effect.granted
             }
             self.guards.update(new)

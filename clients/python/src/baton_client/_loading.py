@@ -33,8 +33,9 @@ class Upcoming(Waitable):
         key: str | None,
         standby: bool = False,
         source: str | None = None,
+        value: str | None = None,
     ) -> None:
-        super().__init__(topic, partition, key)
+        super().__init__(topic, partition, key, value)
         self.group = group
         # This process gets the partition only if its owner disappears.
         self.standby = standby

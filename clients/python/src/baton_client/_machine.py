@@ -13,6 +13,7 @@ from typing import Any, Literal, TypeAlias
 from ._clock import MS
 from ._strain import Strain, is_overload
 from ._upcoming import PreparationId, Preparations, UpcomingEffect
+from ._values import Values
 
 RETRY_MIN_MS = 50
 RETRY_MAX_MS = 1_000
@@ -217,6 +218,7 @@ class Machine:
     # The grants that the member has given up, with the reasons. It never starts them again.
     _given_up: dict[Partition, tuple[int, str]] = field(default_factory=dict)
     _preparations: Preparations = field(default_factory=Preparations)
+    values: Values = field(default_factory=Values)
     _hand_over: _HandOver | None = None
     _rejoin_after_ms: int = 0
     _effects: list[Effect] = field(default_factory=list)
@@ -640,6 +642,7 @@ class Machine:
     def _take_assignment(self, response: Json) -> None:
         """Stores a newer assignment."""
         self.seen = response["assignment_revision"]
+        self.values.complete(response)
         self._effects += self._preparations.take(response, self._hand_over is None)
         self._assignment = _tokens(response)
         self._given_up = {

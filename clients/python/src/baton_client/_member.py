@@ -20,7 +20,7 @@ from ._blocking import Caller
 from ._calls import Handler
 from ._errors import InvalidSetting, MemberEnded
 from ._guard import KEYS_TOPIC, Guard
-from ._keys import Keys, KeysChange
+from ._keys import Keys, KeysChange, Specs
 from ._lease import LeaseKeeper
 from ._loading import Upcoming
 from ._log import log
@@ -70,6 +70,8 @@ class Options(ConnectionOptions, total=False):
     """The longest pause before a failed handler or `prepare` is called again. Default: 10."""
     max_partitions: int | None
     """The maximum number of keys and partitions for this process. Default: no limit."""
+    pools: Sequence[str] | None
+    """The pools whose keys this process may get. Needs `keys`. Default: the pool `default`."""
     prepare_concurrency: int
     """How many incoming partitions `prepare` loads at a time. Default: 4."""
     shutdown_timeout: float
@@ -150,6 +152,7 @@ class Member:
         max_failures: int | None = 3,
         max_backoff: float = RETRY_MAX_SECONDS,
         max_partitions: int | None = None,
+        pools: Sequence[str] | None = None,
         prepare: Prepare[Any] | None = None,
         discard: Callable[[Any], object] | None = None,
         prepare_concurrency: int = 4,
@@ -174,6 +177,7 @@ class Member:
             "address": address,
             "prepares": preparing is not None,
             "max_partitions": max_partitions,
+            "pools": None if pools is None else _pool_names(pools, keys),
         }
         join_fields = {name: value for name, value in asked.items() if value}
         _check_positive(rebalance_timeout=rebalance_timeout, stall_timeout=stall_timeout)
@@ -254,20 +258,32 @@ class Member:
         return guard._is_loaded or self._supervisor.preparer is None
 
     def add_keys(
-        self, names: str | Iterable[str], weight: int | None = None, *, restore: bool = True
+        self,
+        names: Specs,
+        weight: int | None = None,
+        *,
+        value: str | None = None,
+        pool: str | None = None,
+        restore: bool = True,
     ) -> KeysChange:
         """Adds keys to the group, as `Keys.add` does. Any member may get them."""
-        return self._keys.add(names, weight, restore=restore)
+        return self._keys.add(names, weight, value=value, pool=pool, restore=restore)
 
     def remove_keys(self, names: str | Iterable[str]) -> KeysChange:
         """Removes keys from the group, as `Keys.remove` does."""
         return self._keys.remove(names)
 
     async def add_keys_async(
-        self, names: str | Iterable[str], weight: int | None = None, *, restore: bool = True
+        self,
+        names: Specs,
+        weight: int | None = None,
+        *,
+        value: str | None = None,
+        pool: str | None = None,
+        restore: bool = True,
     ) -> KeysChange:
         """`add_keys` for asyncio."""
-        return await self._keys.add_async(names, weight, restore=restore)
+        return await self._keys.add_async(names, weight, value=value, pool=pool, restore=restore)
 
     async def remove_keys_async(self, names: str | Iterable[str]) -> KeysChange:
         """`remove_keys` for asyncio."""
@@ -427,6 +443,16 @@ def _subscription(topic: str | Sequence[str] | None, keys: bool, singleton: bool
     if not topics:
         raise InvalidSetting("the member has nothing to work on: pass `keys=True` or a `topic`")
     return topics
+
+
+def _pool_names(pools: Sequence[str], keys: bool) -> list[str]:
+    names = [pools] if isinstance(pools, str) else list(pools)
+    are_names = all(isinstance(n, str) and re.fullmatch(r"[\w.-]{1,249}", n, re.A) for n in names)
+    if not (keys and are_names and 0 < len(names) <= 100):
+        raise InvalidSetting(
+            "`pools` needs `keys=True`, and 1 to 100 names of letters, digits, '.', '_' and '-'"
+        )
+    return names
 
 
 def _check_positive(**options: float) -> None:

@@ -122,7 +122,8 @@ class Preparer:
     def load_now(self, guard: Guard, on_end: OnEnd) -> Loading:
         """Prepares a partition that this process owns. It does not wait for a slot."""
         group = self.supervisor.keeper.group
-        return self._load(Upcoming(group, guard.topic, guard.partition, guard.key), on_end)
+        upcoming = Upcoming(group, guard.topic, guard.partition, guard.key, value=guard.value)
+        return self._load(upcoming, on_end)
 
     def on_loading_ended(self, loading: Loading) -> None:
         self._running.discard(loading)
@@ -164,7 +165,9 @@ class Preparer:
         while (self._moves or self._standbys) and len(self._limited) < self._options.concurrency:
             partition, entry = (self._moves or self._standbys).popitem(last=False)
             asked = entry.preparation
-            upcoming = Upcoming(group, *partition, asked.key, asked.is_standby, asked.source)
+            upcoming = Upcoming(
+                group, *partition, asked.key, asked.is_standby, asked.source, asked.value
+            )
             entry.loading = self._load(upcoming, partial(self._report, entry))
             self._limited.add(entry.loading)
         if self._busy_since is not None and not self._limited:

@@ -28,6 +28,7 @@ class Preparation:
     is_standby: bool
     # The address of the member that works on the partition.
     source: str | None
+    value: str | None = None
 
 
 @dataclass(frozen=True)
@@ -62,8 +63,12 @@ class _Entry:
     topic_id: str
 
     def is_for(self, topic: Json, partition: Json) -> bool:
-        """A topic can be created again, and the number of a key can get another name."""
-        return self.topic_id == topic["topic_id"] and self.preparation.key == partition.get("key")
+        """A topic can be created again, and a key's number can get another name or value."""
+        return (
+            self.topic_id == topic["topic_id"]
+            and self.preparation.key == partition.get("key")
+            and self.preparation.value == partition.get("value")
+        )
 
 
 class Preparations:
@@ -93,7 +98,12 @@ class Preparations:
                 partition = topic["topic"], item["partition"]
                 is_standby = item.get("standby", False)
                 new = Preparation(
-                    partition, item["id"], item.get("key"), is_standby, item.get("from")
+                    partition,
+                    item["id"],
+                    item.get("key"),
+                    is_standby,
+                    item.get("from"),
+                    item.get("value"),
                 )
                 entry, kept = _Entry(new, topic["topic_id"]), old.get(partition)
                 if kept is None or kept.preparation.id != new.id or not kept.is_for(topic, item):

@@ -16,9 +16,11 @@ T = TypeVar("T")
 
 
 class Waitable:
-    def __init__(self, topic: str, partition: int, key: str | None) -> None:
+    def __init__(self, topic: str, partition: int, key: str | None, value: str | None) -> None:
         # The name of the key; None for a partition of a topic.
         self.key = key
+        # The key's value, if it has one. It never changes: a new value restarts the work.
+        self.value = value
         self.topic = topic
         self.partition = partition
         self._is_ending = False

@@ -40,10 +40,11 @@ def guard(
     group: str = "group",
     *,
     key: str | None = None,
+    value: str | None = None,
 ) -> Guard:
     """A guard for a partition or `key` that this process owns until `take_away`."""
     owner = _Owner(group)
-    owner.guard = Guard(owner, topic if key is None else KEYS_TOPIC, partition, token, key)
+    owner.guard = Guard(owner, topic if key is None else KEYS_TOPIC, partition, token, key, value)
     return owner.guard
 
 
@@ -55,9 +56,12 @@ def upcoming(
     key: str | None = None,
     standby: bool = False,
     source: str | None = None,
+    value: str | None = None,
 ) -> Upcoming:
     """The argument of `prepare` for a partition, or for `key`. It is active until `cancel`."""
-    return Upcoming(group, topic if key is None else KEYS_TOPIC, partition, key, standby, source)
+    return Upcoming(
+        group, topic if key is None else KEYS_TOPIC, partition, key, standby, source, value
+    )
 
 
 def cancel(upcoming: Upcoming) -> None:

@@ -40,7 +40,12 @@ func change(ctx context.Context, words []string) error {
 		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
+	red, blue := "red", "blue"
 	switch words[1] {
+	case "add-spec":
+		_, err = keys.AddSpecs(ctx, []baton.KeySpec{{Key: "acme", Value: &red, Pool: "eu", Weight: 2}}, true)
+	case "replace-spec":
+		_, err = keys.ReplaceSpecs(ctx, []baton.KeySpec{{Key: "acme", Value: &blue}, {Key: "bolt"}}, true)
 	case "add":
 		_, err = keys.Add(ctx, "acme")
 	case "remove":

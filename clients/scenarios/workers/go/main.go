@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -220,6 +221,9 @@ var warm = baton.Warm[state]{
 	Prepare: func(_ context.Context, u *baton.Upcoming) (state, error) {
 		s, kind := state{u.Partition(), journalSize()}, map[bool]string{true: "standby", false: "move"}[u.Standby()]
 		fmt.Println("prepare", s.partition, kind, cmp.Or(u.Source(), "none"), cmp.Or(u.Key(), "none"))
+		if u.Value() != "" {
+			fmt.Println("next", u.Key(), u.Value())
+		}
 		if exists("broken") {
 			return s, errors.New("the snapshot is missing")
 		}
@@ -230,6 +234,9 @@ var warm = baton.Warm[state]{
 	Work: func(ctx context.Context, g *baton.Guard, s state) error {
 		fmt.Println("start", g.Partition(), g.Token())
 		fmt.Println("state", g.Partition(), s.size, journalSize())
+		if g.Value() != "" {
+			fmt.Println("value", g.Key(), g.Value())
+		}
 		return use(ctx, g, interval(), appendToJournal)
 	},
 	Discard: func(s state) { fmt.Println("discard", s.partition, s.size) },
@@ -259,6 +266,7 @@ func run(ctx context.Context, name string) error {
 		InstanceID:         os.Getenv("INSTANCE_ID"),
 		Rack:               os.Getenv("RACK"),
 		Address:            os.Getenv("ADDRESS"),
+		Pools:              strings.Fields(os.Getenv("POOLS")),
 		Assignor:           os.Getenv("ASSIGNOR"),
 		MaxPartitions:      number("MAX_PARTITIONS"),
 		PrepareConcurrency: number("PREPARE_CONCURRENCY"),

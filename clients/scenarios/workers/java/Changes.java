@@ -1,5 +1,6 @@
 import baton.client.BatonException;
 import baton.client.Keys;
+import baton.client.Keys.Spec;
 import java.util.List;
 
 /** The handler `keys` of the worker program. */
@@ -19,6 +20,10 @@ final class Changes {
       switch (words[1]) {
         case "add" -> keys.add(List.of("acme"));
         case "remove" -> keys.remove(List.of("acme"));
+        case "add-spec" -> keys.addSpecs(List.of(new Spec("acme", "red", "eu", 2)), true);
+        case "replace-spec" -> keys.replaceSpecs(
+            List.of(new Spec("acme", "blue", null, null), new Spec("bolt", null, null, null)),
+            true);
         default -> keys.replace(List.of("acme", "bolt"), false);
       }
       return "ok";

@@ -98,6 +98,7 @@ public final class Worker {
     variable("INSTANCE_ID").ifPresent(b::setInstanceId);
     variable("RACK").ifPresent(b::setRack);
     variable("ADDRESS").ifPresent(b::setAddress);
+    variable("POOLS").map(names -> names.split(" ")).ifPresent(b::setPools);
     variable("ASSIGNOR").ifPresent(b::setAssignor);
     variable("MAX_PARTITIONS").map(Integer::valueOf).ifPresent(b::setMaxPartitions);
     variable("PREPARE_CONCURRENCY").map(Integer::valueOf).ifPresent(b::setPrepareConcurrency);
@@ -277,6 +278,9 @@ public final class Worker {
       State state = new State(next.partition(), journalSize());
       print("prepare", next.partition(), next.isStandby() ? "standby" : "move",
           next.source().orElse("none"), Objects.toString(next.key(), "none"));
+      if (next.value() != null) {
+        print("next", next.key(), next.value());
+      }
       if (new File("broken").exists()) {
         throw new IOException("the snapshot is missing");
       }
@@ -292,6 +296,9 @@ public final class Worker {
     public void handle(Guard guard, State state) throws Exception {
       print("start", guard.partition(), guard.token());
       print("state", guard.partition(), state.size, journalSize());
+      if (guard.value() != null) {
+        print("value", guard.key(), guard.value());
+      }
       loop(guard);
     }
 

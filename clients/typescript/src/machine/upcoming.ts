@@ -15,11 +15,19 @@ export type Preparation = [
   key: string | null,
   standby: boolean,
   from: string | null,
+  value?: string | undefined,
 ];
 export interface UpcomingTopic {
   topic: string;
   topic_id: string;
-  partitions: { partition: number; id: number; key?: string; standby?: boolean; from?: string }[];
+  partitions: {
+    partition: number;
+    id: number;
+    key?: string;
+    standby?: boolean;
+    from?: string;
+    value?: string;
+  }[];
 }
 interface Entry {
   preparation: Preparation;
@@ -80,10 +88,11 @@ export class UpcomingPartitions {
         const { partition, id, standby = false } = x;
         const name = key(topic, partition);
         const former = old.get(name);
-        const isKept = former?.preparation[2] === id && isFor(former, topicId, x.key);
+        const isKept = former?.preparation[2] === id && isFor(former, topicId, x);
         if (isKept) old.delete(name);
         const from = x.from ?? null;
         const preparation: Preparation = [topic, partition, id, x.key ?? null, standby, from];
+        if (x.value !== undefined) preparation[6] = x.value;
         if (isKept && former.preparation[4] && !standby) urgent.push(preparation);
         this.#entries.set(name, { preparation, topicId, hasStarted: isKept });
       }
@@ -131,9 +140,10 @@ export class UpcomingPartitions {
   }
 }
 
-/** A topic can be created again, and the number of a key can get another name. */
-function isFor(entry: Entry, topicId: string, name: string | undefined): boolean {
-  return entry.topicId === topicId && entry.preparation[3] === (name ?? null);
+/** A topic can be created again, and the number of a key can get another name or value. */
+function isFor(entry: Entry, topicId: string, listed: { key?: string; value?: string }): boolean {
+  const [, , , name, , , value] = entry.preparation;
+  return entry.topicId === topicId && name === (listed.key ?? null) && value === listed.value;
 }
 
 /** Removes and returns the entries whose partitions the assignment grants. */
@@ -142,7 +152,7 @@ function takeGranted(entries: Map<string, Entry>, assignment: Response['assignme
   for (const { topic, topic_id: topicId, partitions } of assignment ?? []) {
     for (const x of partitions) {
       const entry = entries.get(key(topic, x.partition));
-      if (!entry || !isFor(entry, topicId, x.key)) continue;
+      if (!entry || !isFor(entry, topicId, x)) continue;
       entries.delete(key(topic, x.partition));
       granted.push(entry);
     }

@@ -27,9 +27,13 @@ final class Checks {
   }
 
   static String topic(String name) {
+    return plainName("a topic", name);
+  }
+
+  static String plainName(String what, String name) {
     require(
         name != null && name.matches("[\\w.-]{1,249}"),
-        "a topic must be 1 to 249 letters, digits, \".\", \"_\" and \"-\", not \"" + name + "\"");
+        what + " must be 1 to 249 letters, digits, \".\", \"_\" and \"-\", not \"" + name + "\"");
     return name;
   }
 

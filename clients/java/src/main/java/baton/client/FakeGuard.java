@@ -23,13 +23,18 @@ public final class FakeGuard {
 
   /** Returns a fake for a key. */
   public static FakeGuard ofKey(String group, String key, long token) {
+    return ofKey(group, key, null, token);
+  }
+
+  /** Returns a fake for a key with a value. */
+  public static FakeGuard ofKey(String group, String key, String value, long token) {
     var partition = new Partition(Partition.KEYS, 0);
-    return new FakeGuard(new Place(group, partition, Checks.name("a key", key)), token);
+    return new FakeGuard(new Place(group, partition, Checks.name("a key", key), value), token);
   }
 
   /** Returns a fake for a partition of a topic. */
   public static FakeGuard ofPartition(String group, String topic, int partition, long token) {
-    return new FakeGuard(new Place(group, new Partition(topic, partition), null), token);
+    return new FakeGuard(new Place(group, new Partition(topic, partition), null, null), token);
   }
 
   /** Returns the guard. It is valid until {@link #lose}, and keeps its offset in memory. */

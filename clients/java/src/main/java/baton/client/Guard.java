@@ -65,6 +65,11 @@ public final class Guard {
     return place.key();
   }
 
+  /** Returns the key's value, or null. It is fixed for this grant: a change restarts the work. */
+  public String value() {
+    return place.value();
+  }
+
   /** Returns the topic of the partition, or "@keys". */
   public String topic() {
     return place.partition().topic();

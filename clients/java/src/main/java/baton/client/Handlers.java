@@ -300,7 +300,7 @@ final class Handlers {
   }
 
   private Place place(Grant grant) {
-    return new Place(lease.options.group, grant.partition(), grant.key());
+    return new Place(lease.options.group, grant.partition(), grant.key(), grant.value());
   }
 
   private List<Work> of(List<Grant> grants) {

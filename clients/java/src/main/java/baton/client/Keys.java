@@ -1,5 +1,7 @@
 package baton.client;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import baton.client.internal.Client;
 import baton.client.internal.Client.Request;
 import baton.client.internal.Clock;
@@ -23,15 +25,54 @@ public final class Keys {
   private static final long TIMEOUT_MS = 30_000;
   private static final long ATTEMPT_MS = 5_000;
 
-  /** What a change did, and the number of keys after it. Each list has the first 1,000 names. */
+  /**
+   * A key with its details. An existing key keeps those that are null.
+   *
+   * @param key the name
+   * @param value configuration for the key's owner: at most 1 KiB, and no secret. A new value
+   *     restarts the key, and an empty one removes the value
+   * @param pool only members that serve it get the key. A new key is in the pool "default"
+   * @param weight the key's load relative to the others
+   */
+  public record Spec(String key, String value, String pool, Integer weight) {
+    /** Refuses a value that UTF-8 cannot represent. */
+    public Spec {
+      boolean isText = value == null || UTF_8.newEncoder().canEncode(value);
+      Checks.require(isText, "a value must not contain half of a surrogate pair");
+    }
+  }
+
+  /**
+   * What a change did, and the number of keys after it. Each list has the first 1,000 names.
+   * Existing keys are "changed" if they got another value, and "moved" if they got another pool.
+   */
   public record Change(
       long count, List<String> added, long addedCount, List<String> removed, long removedCount,
-      List<String> reweighted, long reweightedCount) {}
+      List<String> reweighted, long reweightedCount, List<String> changed, long changedCount,
+      List<String> moved, long movedCount) {
+    /** A change of neither values nor pools. */
+    public Change(
+        long count, List<String> added, long addedCount, List<String> removed, long removedCount,
+        List<String> reweighted, long reweightedCount) {
+      this(count, added, addedCount, removed, removedCount, reweighted, reweightedCount,
+          List.of(), 0, List.of(), 0);
+    }
+  }
 
-  /** A key with its owner. Without an owner, the member id and the address are null. */
+  /**
+   * A key with its owner. Without an owner, the member id and the address are null. So are a
+   * missing value and the default pool.
+   */
   public record Info(
       String key, long weight, String state, String memberId, String address, long token,
-      OptionalLong offset) {}
+      OptionalLong offset, String value, String pool) {
+    /** A key in the default pool, without a value. */
+    public Info(
+        String key, long weight, String state, String memberId, String address, long token,
+        OptionalLong offset) {
+      this(key, weight, state, memberId, address, token, offset, null, null);
+    }
+  }
 
   private final Client client;
   private final String groupPath;
@@ -57,7 +98,8 @@ public final class Keys {
 
   /**
    * Returns a {@code Keys} that shares these connections. By default, a key that is added within a
-   * day of its removal gets its offset, weight and suspension back. With false, it starts fresh.
+   * day of its removal gets its offset, value, pool, weight and suspension back. With false, it
+   * starts fresh.
    */
   public Keys withRestore(boolean restore) {
     return new Keys(this, restore);
@@ -83,8 +125,23 @@ public final class Keys {
    * half of the keys needs {@code force}.
    */
   public Change replace(Collection<String> names, boolean force) throws InterruptedException {
-    String query = restoreQuery() + (force ? "&force=true" : "");
-    return change("PUT", query, Json.object("keys", names), names);
+    return change("PUT", query(force), Json.object("keys", names), names);
+  }
+
+  /**
+   * Like {@link #add(Collection)}, and sets values, pools and weights. Moving a working key to a
+   * pool without members needs {@code force}.
+   */
+  public Change addSpecs(Collection<Spec> keys, boolean force) throws InterruptedException {
+    return changeSpecs("PATCH", "add", keys, force);
+  }
+
+  /**
+   * Like {@link #replace}, for keys as in {@link #addSpecs}. Changing the values of more than half
+   * of the keys needs {@code force} too.
+   */
+  public Change replaceSpecs(Collection<Spec> keys, boolean force) throws InterruptedException {
+    return changeSpecs("PUT", "keys", keys, force);
   }
 
   /** Returns all keys, ordered by name. A group that does not exist has none. */
@@ -97,7 +154,8 @@ public final class Keys {
           all.add(new Info(
               k.text("key"), k.number("weight"), k.text("state"), k.text("member_id"),
               k.text("address"), k.number("token"),
-              k.has("offset") ? OptionalLong.of(k.number("offset")) : OptionalLong.empty()));
+              k.has("offset") ? OptionalLong.of(k.number("offset")) : OptionalLong.empty(),
+              k.text("value"), k.text("pool")));
         }
         query = page.has("next") ? "?page=" + Client.escape(page.text("next")) : null;
       }
@@ -111,13 +169,21 @@ public final class Keys {
   }
 
   private Change addWith(Collection<String> names, Integer weight) throws InterruptedException {
-    Object keys = names.stream().map(name -> Json.object("key", name, "weight", weight)).toList();
-    return change("PATCH", restoreQuery(), Json.object("add", keys), names);
+    return addSpecs(names.stream().map(name -> new Spec(name, null, null, weight)).toList(), false);
   }
 
-  /** It is always sent, because the default of Baton 0.8 is false. */
-  private String restoreQuery() {
-    return "?restore=" + restore;
+  private Change changeSpecs(String method, String field, Collection<Spec> keys, boolean force)
+      throws InterruptedException {
+    Object items = keys.stream()
+        .map(k -> Json.object("key", k.key, "value", k.value, "pool", k.pool, "weight", k.weight))
+        .toList();
+    List<String> names = keys.stream().map(Spec::key).toList();
+    return change(method, query(force), Json.object(field, items), names);
+  }
+
+  /** It always states {@code restore}, because the default of Baton 0.8 is false. */
+  private String query(boolean force) {
+    return "?restore=" + restore + (force ? "&force=true" : "");
   }
 
   private Change change(String method, String query, Object body, Collection<String> names)
@@ -131,7 +197,8 @@ public final class Keys {
       Json r = new TicketedChange(client, groupPath + "/tickets", request).run(end);
       return new Change(
           r.number("count"), r.texts("added"), r.number("added_count"), r.texts("removed"),
-          r.number("removed_count"), r.texts("reweighted"), r.number("reweighted_count"));
+          r.number("removed_count"), r.texts("reweighted"), r.number("reweighted_count"),
+          r.texts("changed"), r.number("changed_count"), r.texts("moved"), r.number("moved_count"));
     } catch (Failure failure) {
       throw new BatonException(failure);
     }

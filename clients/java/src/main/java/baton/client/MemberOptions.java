@@ -17,6 +17,7 @@ public final class MemberOptions {
   final String group;
   final boolean keys;
   final List<String> topics;
+  final List<String> pools;
   final String address;
   final String memberId;
   final String instanceId;
@@ -38,6 +39,7 @@ public final class MemberOptions {
     group = b.group;
     keys = b.keys;
     topics = b.topics;
+    pools = b.pools;
     address = b.address;
     memberId = b.memberId;
     instanceId = b.instanceId;
@@ -71,6 +73,7 @@ public final class MemberOptions {
   /** The fields of a join. */
   Map<String, Object> join(boolean isSingleton, boolean prepares) {
     Checks.require(!isSingleton || topics.isEmpty(), "a singleton cannot have topics");
+    Checks.require(pools == null || keys && !isSingleton, "pools need keys, and no singleton");
     List<String> subscribed = new ArrayList<>(topics);
     if (keys || isSingleton) {
       subscribed.add(Partition.KEYS);
@@ -85,6 +88,7 @@ public final class MemberOptions {
         "assignor", assignor,
         "address", address,
         "max_partitions", maxPartitions,
+        "pools", pools,
         "keys", keys || isSingleton ? true : null,
         "singleton", isSingleton ? true : null,
         "prepares", prepares ? true : null);
@@ -99,6 +103,7 @@ public final class MemberOptions {
     private String group;
     private boolean keys;
     private List<String> topics = List.of();
+    private List<String> pools;
     private String address;
     private String memberId;
     private String instanceId;
@@ -132,6 +137,13 @@ public final class MemberOptions {
     /** Makes the member work on the named keys of the group. */
     public Builder setKeys(boolean value) {
       keys = value;
+      return this;
+    }
+
+    /** The pools whose keys this process may get. They need keys. Default: the pool "default". */
+    public Builder setPools(String... names) {
+      Checks.require(names.length >= 1 && names.length <= 100, "name 1 to 100 pools");
+      pools = List.of(names).stream().map(name -> Checks.plainName("a pool", name)).toList();
       return this;
     }
 

@@ -2,8 +2,8 @@ package baton.client;
 
 import baton.client.internal.Partition;
 
-/** A key or a partition of a group. The key is null for a partition of a topic. */
-record Place(String group, Partition partition, String key) {
+/** A key or a partition of a group. The key is null for a topic, and the value can be null. */
+record Place(String group, Partition partition, String key, String value) {
   /** The key or the partition. A key's number is no identity: it can get another name later. */
   Object id() {
     return key != null ? key : partition;

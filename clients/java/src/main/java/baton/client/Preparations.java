@@ -170,6 +170,6 @@ final class Preparations {
   }
 
   private Place place(Preparation p) {
-    return new Place(lease.options.group, p.partition(), p.key());
+    return new Place(lease.options.group, p.partition(), p.key(), p.value());
   }
 }

@@ -19,6 +19,11 @@ public final class Upcoming {
     return place.key();
   }
 
+  /** Returns the key's value, or null. The state is discarded if the value changes. */
+  public String value() {
+    return place.value();
+  }
+
   /** Returns the topic of the partition, or "@keys". */
   public String topic() {
     return place.partition().topic();

@@ -6,12 +6,17 @@ import java.util.List;
 public record Effect(
     Kind kind, List<Grant> grants, List<Preparation> preparations, long at, String reason) {
 
-  /** The permission to use a partition under a fencing token. The key can be null. */
-  public record Grant(Partition partition, long token, String key) {}
+  /** The permission to use a partition under a fencing token. Key and value can be null. */
+  public record Grant(Partition partition, long token, String key, String value) {
+    /** A grant without a value. */
+    public Grant(Partition partition, long token, String key) {
+      this(partition, token, key, null);
+    }
+  }
 
   /** A request to load a partition that the member at {@code from} may still own. */
   public record Preparation(
-      Partition partition, long id, String key, boolean standby, String from) {}
+      Partition partition, long id, String key, String value, boolean standby, String from) {}
 
   /** What an effect asks for. */
   public enum Kind {

@@ -137,12 +137,13 @@ final class Holdings {
   }
 
   /** Stores a newer assignment. */
-  void take(Json response) {
+  void take(Json response, Values values) {
     assignment.clear();
     for (Json topic : response.list("assignment")) {
       for (Json entry : topic.list("partitions")) {
         Partition p = Partition.of(topic, entry);
-        assignment.put(p, new Grant(p, entry.number("token"), entry.text("key")));
+        long token = entry.number("token");
+        assignment.put(p, new Grant(p, token, entry.text("key"), values.get(p, token)));
       }
     }
     givenUp.entrySet().removeIf(e -> !isAssigned(e.getKey(), e.getValue().token));

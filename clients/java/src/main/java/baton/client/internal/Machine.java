@@ -49,6 +49,7 @@ public final class Machine {
   private final List<Effect> effects = new ArrayList<>();
   private final Holdings holdings = new Holdings(effects::add);
   private final Upcomings upcomings = new Upcomings(effects::add);
+  private final Values values = new Values();
   private final Config config;
   private final Supplier<BigInteger> entropy;
   private String memberId;
@@ -262,8 +263,10 @@ public final class Machine {
     if (phase == Phase.JOINED) {
       if (isNewer) {
         seen = revision;
-        upcomings.take(r.list("assignment"), waitsUntil == NEVER ? r.list("upcoming") : List.of());
-        holdings.take(r);
+        values.take(r);
+        List<Json> listed = waitsUntil == NEVER ? r.list("upcoming") : List.of();
+        upcomings.take(r.list("assignment"), listed, values);
+        holdings.take(r, values);
       }
       applyAssignment(now);
     }

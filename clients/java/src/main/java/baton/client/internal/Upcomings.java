@@ -60,14 +60,14 @@ final class Upcomings {
   }
 
   /** Follows the preparations that come with a newer assignment, before its grants are applied. */
-  void take(List<Json> assignment, List<Json> listed) {
+  void take(List<Json> assignment, List<Json> listed, Values values) {
     Map<Partition, Entry> old = takeStarted();
     Map<Partition, Entry> used = new TreeMap<>();
     Map<Partition, Entry> urgent = new TreeMap<>();
     for (Json topic : assignment) {
       for (Json x : topic.list("partitions")) {
         Partition p = Partition.of(topic, x);
-        if (isFor(old.get(p), topic, x)) {
+        if (isFor(old.get(p), topic, x, values.get(p, x.number("token")))) {
           used.put(p, old.remove(p));
         }
       }
@@ -75,9 +75,10 @@ final class Upcomings {
     for (Json topic : listed) {
       for (Json x : topic.list("partitions")) {
         Partition p = Partition.of(topic, x);
-        var next =
-            new Preparation(p, x.number("id"), x.text("key"), x.is("standby"), x.text("from"));
-        boolean isKept = isFor(old.get(p), topic, x) && old.get(p).preparation.id() == next.id();
+        long id = x.number("id");
+        String value = values.get(p, id);
+        var next = new Preparation(p, id, x.text("key"), value, x.is("standby"), x.text("from"));
+        boolean isKept = isFor(old.get(p), topic, x, value) && old.get(p).preparation.id() == id;
         entries.put(p, new Entry(next, topic.text("topic_id"), isKept));
         if (isKept && old.remove(p).preparation.standby() && !next.standby()) {
           urgent.put(p, entries.get(p));
@@ -108,11 +109,12 @@ final class Upcomings {
     announce(Kind.DISCARD, takeStarted());
   }
 
-  /** A topic can be created again, and a key's number can get another name. */
-  private static boolean isFor(Entry e, Json topic, Json listed) {
+  /** A topic can be created again, and a key's number can get another name or value. */
+  private static boolean isFor(Entry e, Json topic, Json listed, String value) {
     return e != null
         && Objects.equals(e.topicId, topic.text("topic_id"))
-        && Objects.equals(e.preparation.key(), listed.text("key"));
+        && Objects.equals(e.preparation.key(), listed.text("key"))
+        && Objects.equals(e.preparation.value(), value);
   }
 
   private boolean hasStarted(Partition partition) {

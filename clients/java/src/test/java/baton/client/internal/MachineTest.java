@@ -14,6 +14,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Queue;
 import java.util.zip.GZIPInputStream;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -27,7 +28,8 @@ class MachineTest {
   private Machine machine;
 
   @ParameterizedTest
-  @ValueSource(strings = {"member", "member-partitions", "member-upcoming", "member-errors"})
+  @ValueSource(strings = {
+      "member", "member-partitions", "member-upcoming", "member-values", "member-errors"})
   void stepsEqualThoseOfTheRustLibrary(String name) throws IOException {
     try (var in = new GZIPInputStream(new FileInputStream("../vectors/" + name + ".jsonl.gz"))) {
       List<String> walks = new String(in.readAllBytes(), UTF_8).lines().toList();
@@ -50,7 +52,14 @@ class MachineTest {
     for (Json step : walk.list("steps")) {
       draws.addAll(step.list("random"));
       Object returned = carryOut(step, step.number("now"));
-      Object effects = machine.takeEffects().stream().map(this::recorded).toList();
+      List<Effect> taken = machine.takeEffects();
+      Object effects = taken.stream().map(this::recorded).toList();
+      List<String> values = taken.stream()
+          .filter(effect -> effect.kind() == Effect.Kind.GRANT)
+          .flatMap(effect -> effect.grants().stream().map(Grant::value))
+          .filter(Objects::nonNull)
+          .toList();
+      assertEquals(step.texts("values"), values, () -> "seed " + walk.number("seed") + ": " + step);
       long wakeup = step.has("wakeup") ? step.number("wakeup") : Machine.NEVER;
       assertEquals(
           Arrays.asList(plain(step.get("returns").value()), step.get("effects").value(), wakeup,
@@ -109,8 +118,10 @@ class MachineTest {
     }
     for (Effect.Preparation p : e.preparations()) {
       List<Object> item = Arrays.asList(
-          p.partition().topic(), p.partition().number(), p.id(), p.key(), p.standby(), p.from());
-      items.add(e.kind() == Effect.Kind.PREPARE ? item : item.subList(0, 3));
+          p.partition().topic(), p.partition().number(), p.id(), p.key(), p.standby(), p.from(),
+          p.value());
+      int length = e.kind() != Effect.Kind.PREPARE ? 3 : p.value() == null ? 6 : 7;
+      items.add(item.subList(0, length));
     }
     String kind = e.kind().name().toLowerCase(Locale.ROOT);
     return switch (e.kind()) {
