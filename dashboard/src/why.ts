@@ -15,6 +15,8 @@ import { lastHeartbeatAge, silentMembers } from './ownership.ts';
 import type { GroupDetail } from './store.ts';
 import type { GroupHealth } from './types.ts';
 
+const POOLS_SHOWN = 5;
+
 export interface Reason {
   text: string;
   /** What happens next, or what to do. */
@@ -97,6 +99,12 @@ export function explain(detail: GroupDetail, now: number): Reason[] {
     reasons.push({
       text: `No member is working on the group’s ${count(activeKeys, 'key')}.`,
       then: 'Start workers with the “keys” option.',
+    });
+  }
+  for (const [pool, keys] of Object.entries(g.unserved_pools ?? {}).slice(0, POOLS_SHOWN)) {
+    reasons.push({
+      text: `No member serves the pool ${pool}, which has ${count(keys, 'key')}.`,
+      then: 'Start workers with the “pools” option, or move the keys.',
     });
   }
   if (g.unplaced) {

@@ -56,6 +56,26 @@ async function repairKey(browser, url) {
   await page.close();
 }
 
+async function showValueAndPool(browser, url) {
+  const value = `<img src=x>https://${'x'.repeat(300)}`;
+  const keys = [{ key: 'door', value, pool: 'eu' }, 'yard'];
+  await request(url, 'PUT', '/v1/groups/cameras/keys', { keys });
+  const joinsWith = { keys: true, pools: ['default', 'us'] };
+  const ann = new Member(url, 'cameras', 'ann', [], { joinsWith });
+  void ann.run(200);
+  const page = await openPage(browser, `${url}/#/groups/cameras`);
+  await page.getByText('No member serves the pool eu, which has 1 key.').first().waitFor(WAIT);
+  await page.getByRole('cell', { name: 'default, us' }).waitFor(WAIT);
+  await page.goto(`${url}/#/groups/cameras/keys/door`);
+  for (const text of [value, 'No worker serves the pool eu.'])
+    await page.getByText(text).waitFor(WAIT);
+  assert.equal(await page.locator('main img').count(), 0);
+  await assertFitsPhone(page);
+  await assertNoProblems(page);
+  ann.stop();
+  await page.close();
+}
+
 async function suspendMany(browser, url) {
   const [keys, path] = [tenants(1_200), '/v1/groups/parked/keys'];
   await request(url, 'PUT', path, { keys });
@@ -133,6 +153,8 @@ async function useTeamTokens(browser, t) {
 export function testKeys(setup) {
   test('a failing key comes first, and is found, suspended and resumed', () =>
     repairKey(...setup()));
+  test('a key shows its value, and that its pool has no workers', () =>
+    showValueAndPool(...setup()));
   test('the table knows more suspensions than the group lists', () => suspendMany(...setup()));
   test('a team’s token is offered only what it may do', (t) => useTeamTokens(setup()[0], t));
 }

@@ -36,6 +36,8 @@ function explainState(g: GroupView, k: KeyView, state: KeyState): string {
   if (state === 'loading') return 'Work starts when “prepare” returns.';
   if (k.member_id) return '';
   if (g.members.length === 0) return 'The group has no workers.';
+  const pool = k.pool ?? 'default';
+  if (Object.hasOwn(g.unserved_pools ?? {}, pool)) return `No worker serves the pool ${pool}.`;
   if (g.paused_for_ms != null) return 'Rebalancing is paused.';
   return g.unplaced ? 'Every worker is at its “max_partitions”.' : '';
 }
@@ -91,6 +93,8 @@ function Facts({ detail: d, view: k }: Props) {
       .map((m) => m.member_id)
       .join(', ');
   const facts: Record<string, ComponentChildren> = {
+    Value: k.value && <samp>{k.value}</samp>,
+    Pool: k.pool,
     Owner: k.member_id ?? 'none',
     Host: members.find((m) => m.member_id === k.member_id)?.host,
     Address: k.address,

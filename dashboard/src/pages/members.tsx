@@ -25,6 +25,7 @@ const hasTasks = (d: GroupDetail) =>
   d.view.protocol_type === 'streams' && d.view.type === 'consumer';
 const protocolOf = (m: MemberView, d: GroupDetail) =>
   (m.type ?? 'http') === 'http' ? 'HTTP' : `Kafka, ${hasTasks(d) ? 'streams' : m.type}`;
+const poolsOf = (m: MemberView) => m.pools?.join(', ') ?? 'default';
 const subscriptionOf = (m: MemberView) =>
   [
     ...m.subscribed_topics.map((t) => (t === KEYS_TOPIC ? 'the group’s keys' : t)),
@@ -119,6 +120,12 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
       head: 'Protocol',
       cell: (m) => protocolOf(m, d),
       sort: (m) => m.type ?? '',
+      class: 'wide',
+    },
+    any((m) => m.pools) && {
+      head: 'Pools',
+      cell: (m) => <span title={poolsOf(m)}>{poolsOf(m)}</span>,
+      sort: poolsOf,
       class: 'wide',
     },
     any((m) => m.rack) && {
