@@ -74,6 +74,8 @@ pub struct Stall {
     pub since: Millis,
     /// Whether the partition has failed on several members, without a recovery in between.
     pub is_widespread: bool,
+    /// The grant of the last report, even if the member has given it up.
+    last_grant: Option<FencingToken>,
     /// Whether the partition was already failing under an earlier grant.
     predates_grant: bool,
     evidence: Evidence,
@@ -258,8 +260,14 @@ impl Health {
         let member = &group.members[&heartbeat.member];
         if !new_failures.is_empty() {
             let standing = self.standing(group, member);
+            let mut of_pool = None;
             for (p, grant) in new_failures {
-                if !standing.excuses(grant, self.stalls.get(p), wall_ms) {
+                let stall = self.stalls.get(p);
+                let is_excused = standing.excuses(grant, stall, wall_ms)
+                    || of_pool
+                        .get_or_insert_with(|| self.pool_standing(group, member, &standing))
+                        .excuses(grant, stall, wall_ms);
+                if !is_excused {
                     let starts = self.starts.entry(group.pool_of(p).clone()).or_default();
                     starts.note_failure(grant, wall_ms);
                 }
@@ -291,8 +299,9 @@ impl Health {
     ) -> bool {
         let age_ms = age_ms(grant.granted_at, wall_ms).unwrap_or(GIVEN_UP_MS);
         new.recovery_ms = self.recovery_ms(group, &partition, &new, age_ms);
+        new.last_grant = Some(grant.token);
         new.predates_grant = self.stalls.get(&partition).is_some_and(|old| {
-            old.error.is_some() && (old.predates_grant || old.token != Some(grant.token))
+            old.error.is_some() && (old.predates_grant || old.last_grant != new.last_grant)
         });
         // A partition that has already failed on two members is probably broken itself, so its
         // further failures do not indicate that other handlers cannot start.
@@ -422,6 +431,7 @@ impl Stall {
             error,
             since: now,
             is_widespread: false,
+            last_grant: None,
             predates_grant: false,
             evidence: Evidence::Reported,
             token: None,
@@ -457,10 +467,15 @@ impl Stall {
     /// For example, if A reports an error and then stops reporting it under the same grant, the
     /// failure ends at once. If the key has moved to B, its first attempt may still be running, so
     /// the failure ends only after `recovery_ms`.
+    ///
+    /// A key that fails on B at once has not recovered before its first retry. A heartbeat that
+    /// omits it that early has been overtaken by the one that reported it.
     fn has_ended(&self, grant: &Grant, now: Millis, wall_ms: u64) -> bool {
         let age_ms = age_ms(grant.granted_at, wall_ms).unwrap_or(Millis::MAX);
         let quiet_ms = now.saturating_sub(self.seen_at).min(age_ms);
-        self.token == Some(grant.token) || self.error.is_none() || quiet_ms >= self.recovery_ms
+        let is_early = self.predates_grant && age_ms < RETRY_MS;
+        let is_withdrawn = self.token == Some(grant.token) && !is_early;
+        is_withdrawn || self.error.is_none() || quiet_ms >= self.recovery_ms
     }
 
     pub fn view(&self, partition: &Partition, now: Millis) -> StallView {

@@ -4,13 +4,14 @@
 //! show that the worker is healthy, so the failure is *excused*: it casts no doubt on the worker,
 //! and does not count as a failed start.
 
-use super::{Evidence, Health, START_MS, Stall, age_ms};
+use super::{Health, START_MS, Stall, age_ms};
 use crate::types::{ids::*, state::*};
 
-/// Whether these failures are at most a tenth of a member's partitions. With fewer than ten
-/// partitions, every failure counts.
+/// Whether these failures are few: the first needs nine working partitions, and each further one
+/// three more. So in a small group every failure counts, and in a large one up to a quarter of the
+/// partitions may fail. The margin is wide because a failure counts for some time after its end.
 pub(super) fn are_few(failures: usize, working: usize) -> bool {
-    9 * failures.max(1) <= working
+    3 * failures.max(1) + 6 <= working
 }
 
 /// How well a member works at one moment.
@@ -26,10 +27,11 @@ impl Health {
         let mut standing = Standing { working: 0, failing: 0, newest_start: AssignmentRevision(0) };
         for (partition, grant) in member.assigned.iter() {
             match self.stall(group, partition) {
-                Some(stall) => {
-                    let is_failing = stall.error.is_some() && stall.evidence == Evidence::Reported;
-                    standing.failing += usize::from(is_failing);
+                Some(stall) if stall.last_grant == Some(grant.token) => {
+                    standing.failing += usize::from(stall.error.is_some());
                 }
+                // It failed under an earlier grant, and may fail again, so it proves no start.
+                Some(_) => standing.working += 1,
                 None => {
                     standing.working += 1;
                     standing.newest_start = standing.newest_start.max(grant.granted_at);
@@ -37,6 +39,27 @@ impl Health {
             }
         }
         standing
+    }
+
+    /// The average standing of the members that share a pool with this one, whose own is `own`.
+    ///
+    /// It tells whether a failure means that handlers cannot start. For example, a member that has
+    /// just joined has too few partitions to excuse a key that was failing before it arrived.
+    /// Starts on other members count only if this member works, because a bad release does not.
+    pub(super) fn pool_standing(&self, group: &Group, member: &Member, own: &Standing) -> Standing {
+        let shares_pool =
+            |other: &Member| member.profile.served_pools().any(|pool| other.profile.serves(pool));
+        let peers = group.members.values().filter(|other| shares_pool(other));
+        let all: Vec<Standing> = peers.map(|other| self.standing(group, other)).collect();
+        let newest_start = match are_few(own.failing, own.working) {
+            true => all.iter().map(|x| x.newest_start).fold(own.newest_start, Ord::max),
+            false => own.newest_start,
+        };
+        Standing {
+            working: all.iter().map(|x| x.working).sum::<usize>() / all.len(),
+            failing: all.iter().map(|x| x.failing).sum::<usize>().div_ceil(all.len()),
+            newest_start,
+        }
     }
 }
 

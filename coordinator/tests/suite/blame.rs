@@ -45,16 +45,41 @@ impl Workers {
             self.w.advance(1_000);
             for m in &mut self.all {
                 let owners = &self.w.group().owners;
-                let failed = m.owned.extract_if(.., |p| fails(p.partition, owners[p].token));
+                let failed = m
+                    .owned
+                    .extract_if(.., |p| owners.get(p).is_some_and(|o| fails(p.partition, o.token)));
                 let give_up = failed.map(|p| (p, "it fails".into())).collect();
                 m.apply(&self.w.heartbeat(Heartbeat { give_up, ..states(m) }).unwrap());
             }
         }
     }
 
+    /// Every 2 s another of the 120 keys goes offline for 5 s.
+    fn run_with_flapping_keys(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            let second = self.w.now.mono_ms / 1_000;
+            let is_offline = |n: i32| (0..5).any(|ago| (second - ago) / 2 * 37 % 120 == n as u64);
+            self.run(1, |n, _| is_offline(n));
+        }
+    }
+
+    fn flap_until(&mut self, is_done: impl Fn(&[usize]) -> bool) {
+        for _ in 0..15 {
+            if is_done(&self.shares(|_| true)) {
+                return;
+            }
+            self.run_with_flapping_keys(1);
+        }
+        panic!("the shares are {:?}", self.shares(|_| true));
+    }
+
     fn drain_first(&mut self) {
-        let (members, racks) = ([self.all[0].id.clone()].into(), BTreeSet::new());
-        self.w.request(Command::Drain(Drain { members, racks, draining: true })).unwrap();
+        self.drain(0, true);
+    }
+
+    fn drain(&mut self, worker: usize, draining: bool) {
+        let (members, racks) = ([self.all[worker].id.clone()].into(), BTreeSet::new());
+        self.w.request(Command::Drain(Drain { members, racks, draining })).unwrap();
     }
 
     fn tokens(&self) -> BTreeSet<FencingToken> {
@@ -82,6 +107,81 @@ fn a_new_worker_gets_its_share_of_the_healthy_keys() {
         g.join();
         g.run(25, |n, _| n < 3);
         assert_eq!(g.shares(|n| n >= 3), [3; 4], "{assignor}");
+    }
+}
+
+#[test]
+fn a_few_flapping_keys_hold_up_neither_drains_nor_a_new_worker() {
+    for assignor in assignors() {
+        let mut g = Workers::new(assignor, 3, 120);
+        g.run_with_flapping_keys(120);
+        for worker in 0..3 {
+            g.drain(worker, true);
+            g.flap_until(|shares| shares[worker] == 0);
+            g.drain(worker, false);
+            g.run_with_flapping_keys(15);
+        }
+        g.join();
+        // About 40 keys have not run long enough to count as recovered. The others are balanced.
+        g.flap_until(|shares| shares[3] >= 18);
+    }
+}
+
+#[test]
+fn a_worker_stays_trusted_while_a_fifth_of_its_keys_fail() {
+    for (failures, is_trusted) in [(8, true), (10, false)] {
+        let mut g = Workers::new(1, 3, 120);
+        g.run(60, |_, _| false);
+        let doomed: Vec<_> = g.all[0].owned.iter().take(failures).map(|p| p.partition).collect();
+        let old = g.tokens();
+        g.run(20, |n, token| doomed.contains(&n) && old.contains(&token));
+        assert_eq!(describe(&mut g.w).health.failing_members.is_empty(), is_trusted, "{failures}");
+    }
+}
+
+#[test]
+fn an_overtaken_heartbeat_does_not_end_the_failure_of_a_key_that_has_just_moved() {
+    let mut g = Workers::new(1, 2, 2);
+    let (old, key) = (g.tokens(), g.all[0].owned.first().unwrap().clone());
+    for _ in 0..5 {
+        if !g.all[1].owned.contains(&key) {
+            g.run(1, |n, token| n == key.partition && old.contains(&token));
+        }
+    }
+    let (partitions, error) = (vec![key.partition], Some("it fails".into()));
+    let stalled = vec![StallReport { topic: key.topic.clone(), partitions, error }];
+    g.w.heartbeat(Heartbeat { stalled, ..states(&g.all[1]) }).unwrap();
+    for (ms, failing) in [(5, 1), (1_000, 0)] {
+        g.w.advance(ms);
+        g.w.heartbeat(states(&g.all[1])).unwrap();
+        assert_eq!(describe(&mut g.w).health.failing, failing);
+    }
+}
+
+#[test]
+fn a_worker_that_fails_most_of_many_keys_gets_no_others() {
+    for assignor in assignors() {
+        let mut g = Workers::new(assignor, 3, 120);
+        let doomed: Vec<_> = g.all[0].owned.iter().skip(15).map(|p| p.partition).collect();
+        let old = g.tokens();
+        g.run(120, |n, token| doomed.contains(&n) && old.contains(&token));
+        // The first target after the failures can still move a probe there.
+        let kept = g.shares(|n| !doomed.contains(&n))[0];
+        assert!((15..=16).contains(&kept), "{assignor}: {kept}");
+    }
+}
+
+#[test]
+fn many_running_keys_do_not_excuse_a_failed_start() {
+    for assignor in assignors() {
+        let mut g = Workers::new(assignor, 3, 120);
+        let old = g.tokens();
+        g.add_key(120);
+        g.run(5, |_, token| !old.contains(&token));
+        let running = &old & &g.tokens();
+        g.join();
+        g.run(60, |_, token| !old.contains(&token));
+        assert!(running.difference(&g.tokens()).count() <= 1, "{assignor}");
     }
 }
 
