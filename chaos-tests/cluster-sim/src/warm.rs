@@ -3,7 +3,7 @@
 
 use super::{
     checkers::check_complete,
-    harness::{Cluster, NODES, Observed, http},
+    harness::{Cluster, Observed},
     runner::{as_admin, pause},
     workload::admin,
 };
@@ -80,7 +80,7 @@ fn start(cluster: &Arc<Cluster>, name: String) {
     cluster.event(format!("{name} starts in {GROUP}"));
     computer.spawn(async move {
         let (reader, writer, own) = (cluster.clone(), cluster.clone(), name.clone());
-        let member = Member::builder(NODES.map(http).collect::<Vec<_>>(), GROUP)
+        let member = Member::builder(cluster.client_addresses(), GROUP)
             .keys()
             .member_id(&name)
             .long_poll(Duration::from_secs(1))
