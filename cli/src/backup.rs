@@ -98,7 +98,7 @@ fn download(api: &Api, path: &Path) -> Result<Summary, Failure> {
     let Some(cluster_id) = cluster.cluster_id else {
         return Err(Failure::new("the cluster is forming; retry when `baton health` succeeds"));
     };
-    let mut file = Writer::create(path, cluster_id)?;
+    let mut file = Writer::create(path, cluster_id, cluster.feature_level)?;
     for shard in &cluster.shards {
         download_part(api, Some(shard.shard), &mut file)?;
     }

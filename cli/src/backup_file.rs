@@ -5,7 +5,7 @@ mod summary;
 
 pub use summary::Summary;
 
-use baton_api_types::{BACKUP_FORMAT, BackupRecord};
+use baton_api_types::{BACKUP_FORMAT, BackupRecord, backup_format};
 use encoding_rs::{Encoding, UTF_8};
 use std::{
     fs::{self, File},
@@ -36,7 +36,7 @@ pub struct Writer {
 
 impl Writer {
     /// Starts the backup of a cluster.
-    pub fn create(path: &Path, cluster_id: String) -> Result<Writer, Error> {
+    pub fn create(path: &Path, cluster_id: String, feature_level: u16) -> Result<Writer, Error> {
         let (path, temporary, out): (PathBuf, _, Box<dyn Write>) = if is_stream(path) {
             ("standard output".into(), None, Box::new(io::stdout()))
         } else if path.exists() {
@@ -50,7 +50,8 @@ impl Writer {
         let (out, summary) = (BufWriter::new(out), Summary::default());
         let mut writer = Writer { path, temporary, out, checksum: 0, summary };
         let version = env!("CARGO_PKG_VERSION").to_string();
-        writer.record(&BackupRecord::Backup { format: BACKUP_FORMAT, version, cluster_id })?;
+        let format = backup_format(feature_level);
+        writer.record(&BackupRecord::Backup { format, version, cluster_id })?;
         Ok(writer)
     }
 
@@ -152,10 +153,10 @@ impl Reader {
         let mut reader =
             Reader { path: path.into(), file, checksum: 0, line: 0, has_all_topics: false };
         match reader.next_record() {
-            Ok(Some(BackupRecord::Backup { format: BACKUP_FORMAT, .. })) => Ok(reader),
+            Ok(Some(BackupRecord::Backup { format: 1..=BACKUP_FORMAT, .. })) => Ok(reader),
             Ok(Some(BackupRecord::Backup { format, version, .. })) => Err(Error(format!(
-                "{} has format {format} of baton {version}, and this version reads format \
-                 {BACKUP_FORMAT}; restore it with the version that wrote it",
+                "{} has format {format} of baton {version}, and this version reads formats up \
+                 to {BACKUP_FORMAT}; restore it with the version that wrote it",
                 path.display()
             ))),
             _ => Err(Error(format!("{} is not a Baton backup, or it is damaged", path.display()))),

@@ -17,12 +17,13 @@ pub fn run(options: &BackupOptions) -> Result<ExitCode> {
     }
     let opened = directories.iter().map(|dir| StoppedDir::open(dir));
     let opened = opened.collect::<Result<Vec<_>>>()?;
-    let mut writer = Writer::create(file, hex128(common_cluster(&opened)?))?;
+    let cluster_id = hex128(common_cluster(&opened)?);
     let mut nodes = read(&opened)?;
     let mut image = nodes.take_metadata().map_err(Error::msg)?;
     if image.cluster_id == 0 {
         bail!("the log does not contain the creation of the cluster; add another node's directory");
     }
+    let mut writer = Writer::create(file, cluster_id, image.feature_level.0)?;
     let missing = nodes.missing_shards(image.shards);
     for shard in (0..image.shards).filter(|shard| !missing.contains(shard)) {
         let state = nodes.take_shard(shard).map_err(Error::msg)?;

@@ -4,8 +4,16 @@ use crate::TopicLayout;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The format of backups that this version writes and reads.
-pub const BACKUP_FORMAT: u16 = 1;
+/// The newest format of backups. It has the values and pools of keys.
+pub const BACKUP_FORMAT: u16 = 2;
+/// The first feature level with values and pools.
+const BACKUP_FORMAT_LEVEL: u16 = 10;
+
+/// The format of a cluster's backups. A version that cannot run the cluster must refuse them, or it
+/// would drop the fields that it does not know.
+pub fn backup_format(feature_level: u16) -> u16 {
+    if feature_level < BACKUP_FORMAT_LEVEL { 1 } else { BACKUP_FORMAT }
+}
 
 /// One line of a backup. The shards come first, so that the topics of all their offsets are known
 /// when the topics are read.

@@ -105,7 +105,7 @@ fn a_broken_connection_has_the_exit_code_of_an_unreachable_node() {
     });
     let connection = Connection { servers, security: Security::default(), output: Format::Table };
     let setup = Setup::new("broken-connection");
-    let mut file = Writer::create(&setup.file(), "c".repeat(32)).unwrap();
+    let mut file = Writer::create(&setup.file(), "c".repeat(32), 10).unwrap();
     let failure = download_part(&Api::new(connection).unwrap(), Some(0), &mut file).err().unwrap();
     assert_eq!(failure.exit, Exit::NoQuorum, "{failure}");
     assert!(failure.message.ends_with("run the command again"), "{failure}");

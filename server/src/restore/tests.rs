@@ -46,7 +46,7 @@ impl Drop for Folder {
 fn a_damaged_backup_is_refused_and_changes_nothing() {
     let folder = Folder::new("damaged");
     for (text, expected) in [
-        (OF_0_2.replace("\"format\":1", "\"format\":2"), "format 2 of baton 0.2.0"),
+        (OF_0_2.replace("\"format\":1", "\"format\":3"), "format 3 of baton 0.2.0"),
         (OF_0_2.replace(":4711", ":4712"), "does not match the file"),
         (OF_0_2.replace("\"offset\":", "\"x\":"), "cannot be read"),
         ("hello\n".to_string(), "is not a Baton backup"),

@@ -36,6 +36,8 @@ fn a_list_sets_values_pools_and_weights_which_survive_a_removal_and_a_restore() 
         json!(["https://a/?x=1,2", "eu", 3])
     );
     expect("backup saved", true, "");
+    let saved = std::fs::read_to_string(old.path("saved")).unwrap();
+    assert!(saved.starts_with(r#"{"backup":{"format":2,"#), "0.8 would drop the values: {saved}");
 
     let join = json!({"incarnation": "1".repeat(32), "member_epoch": 0, "keys": true});
     let path = "/v1/groups/g/members/m/heartbeat";
