@@ -136,12 +136,13 @@ fn next_step(
     let older =
         |p: &Partition, x: &Grant| group.topics.get(&p.topic).is_some_and(|t| t.id != x.topic_id);
     let mut is_wanted = contains_in_order(target.iter());
+    // Further revocations wait until the member has confirmed the pending ones, except for the rest
+    // of a large one. A topic that it has subscribed to again may have been deleted meanwhile.
+    let may_revoke = !must_confirm || draft.context.continues || has_deleted_topic(group, member);
     let mut revoked: Vec<Partition> = member
         .assigned
         .iter()
-        // Further revocations wait until the member has confirmed the pending ones, except for the
-        // rest of a large one.
-        .filter(|_| !must_confirm || draft.context.continues)
+        .filter(|_| may_revoke)
         .filter(|(p, x)| !is_wanted(p) || older(p, x))
         .map(|(p, _)| p.clone())
         .collect();
@@ -161,9 +162,8 @@ fn next_step(
     let epoch = match member.epoch {
         // A static member that has just returned. Its first response must not contain epoch 0.
         0 => group.target_epoch,
-        e if member.state == MemberState::UnrevokedPartitions && !draft.context.continues => {
-            (e + 1).min(group.target_epoch)
-        }
+        e if must_confirm || draft.context.continues => e,
+        e if member.state == MemberState::UnrevokedPartitions => (e + 1).min(group.target_epoch),
         e => e,
     };
     Some(Reconciled {

@@ -9,9 +9,14 @@ use super::{
 use crate::{
     draft::Draft,
     records::{Reconciled, Record},
-    types::{history_kind::HistoryKind, ids::*, state::*, topics::Metadata},
+    types::{
+        history_kind::HistoryKind,
+        ids::*,
+        state::*,
+        topics::{Metadata, TopicMetadata},
+    },
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether changed topics raise the group epoch.
 #[derive(Clone, Copy)]
@@ -116,7 +121,7 @@ fn refresh_topics(draft: &mut Draft, bump: Bump<'_>) -> Option<String> {
         topics = group.topics.clone();
         topics.retain(|t, _| !deleted.contains(t));
     }
-    let revocations = partitions_to_revoke(group, &deleted);
+    let revocations = partitions_to_revoke(group, &deleted, &topics);
     let note = missing_topics_note(image, &deleted);
     draft.add_record(Record::Topics { revision: image.revision, topics, streams: None });
     drop_offsets_of_deleted_topics(draft);
@@ -139,17 +144,25 @@ fn deleted_topics(group: &Group, image: &Metadata) -> BTreeSet<TopicName> {
 
 /// The partitions of deleted topics that HTTP members have. A Kafka member is asked at its
 /// next heartbeat, because its grants contain the topic id.
+///
+/// The group misses the deletion of a topic that has no subscribers, so a grant can also be older
+/// than a topic that returns to `topics`.
 fn partitions_to_revoke(
     group: &Group,
     deleted: &BTreeSet<TopicName>,
+    topics: &BTreeMap<TopicName, TopicMetadata>,
 ) -> Vec<(MemberId, Vec<Partition>)> {
+    let is_deleted = |(partition, grant): &(&Partition, &Grant)| {
+        deleted.contains(&partition.topic)
+            || topics.get(&partition.topic).is_some_and(|topic| topic.id != grant.topic_id)
+    };
     group
         .members
         .iter()
         .filter(|(_, m)| !m.is_kafka() && m.epoch != STATIC_LEAVE_EPOCH)
         .map(|(id, m)| {
-            let revoked = m.assigned.keys().filter(|p| deleted.contains(&p.topic));
-            (id.clone(), revoked.cloned().collect::<Vec<_>>())
+            let revoked = m.assigned.iter().filter(is_deleted);
+            (id.clone(), revoked.map(|(partition, _)| partition.clone()).collect::<Vec<_>>())
         })
         .filter(|(_, revoked)| !revoked.is_empty())
         .collect()

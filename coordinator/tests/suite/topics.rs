@@ -246,3 +246,35 @@ fn offset_of_a_recreated_topic_stays_although_the_empty_group_recorded_the_old_t
     w.join(&mut HttpMember::new("b", &["t"]));
     assert_eq!(w.group().offsets.get(&Partition::new("t", 0)).map(|o| o.offset), Some(7));
 }
+
+/// Rule 13. The group records no topic that has no subscribers, so it misses this deletion. The
+/// member still has the partition, because it has not confirmed an earlier revocation.
+#[test]
+fn topic_that_was_deleted_while_unsubscribed_is_revoked_when_the_member_subscribes_again() {
+    let by_name =
+        |names: &[&str]| (Some(names.iter().map(|name| TopicName::from(*name)).collect()), None);
+    let by_regex = (None, Some("t".into()));
+    for (again, is_recreated) in
+        [(by_name(&["t"]), false), (by_name(&["t"]), true), (by_regex, true)]
+    {
+        let mut w = ShardHarness::new(&[("s", 1), ("t", 1)]);
+        let mut a = HttpMember::new("a", &["s", "t"]);
+        w.join(&mut a);
+        let subscribe = |w: &mut ShardHarness, (subscribed_topics, subscribed_regex)| {
+            let request =
+                Heartbeat { subscribed_topics, subscribed_regex, ..a.heartbeat_request() };
+            w.heartbeat(request).expect("accepted");
+            w.advance(200);
+        };
+        subscribe(&mut w, by_name(&["t"]));
+        subscribe(&mut w, by_name(&[]));
+        w.delete_topic("t");
+        if is_recreated {
+            w.declare("t", 1);
+        }
+        let partition = Partition::new("t", 0);
+        assert!(w.member("a").assigned.contains_key(&partition));
+        subscribe(&mut w, again);
+        assert!(w.member("a").pending.contains_key(&partition), "recreated: {is_recreated}");
+    }
+}
