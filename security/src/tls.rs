@@ -12,7 +12,7 @@ use crate::{
 };
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, ring, ring::kx_group},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
     server::{Acceptor, NoServerSessionStorage, WebPkiClientVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
@@ -247,7 +247,9 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
 /// The provider of this build. A program may contain others, so the default is not certain.
 #[expect(deprecated, reason = "aws-lc-rs has post-quantum algorithms, but is slow to build")]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    // P-384 would come first, and makes a handshake several times as expensive for the node.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
 
 fn unusable(file: &Path, e: &dyn fmt::Display) -> FileError {
