@@ -33,7 +33,8 @@ def snippets(page):
     return files, commands
 
 
-FILES, COMMANDS = {}, []
+FILES = {path.name: path.read_text(encoding="utf-8") for path in ROOT.glob("docs/examples/*.*")}
+COMMANDS = []
 PAGES = [
     ROOT / "README.md",
     ROOT / "docs/getting-started/first-worker.md",
