@@ -1,6 +1,8 @@
-//! Limits on lengths, names and links in documents, and readers of the wall clock.
+//! Limits on lengths, names, links and options in documents, and readers of the wall clock.
 
 pub mod links;
+mod options;
+mod words;
 
 use anyhow::{Context, Result, bail};
 use std::{fs, path::Path, process::Command};
@@ -24,7 +26,9 @@ pub fn check() -> Result<()> {
         .output()
         .context("git cannot be started")?;
     let names = String::from_utf8(out.stdout).context("a file name is not UTF-8")?;
+    let commands = read_commands()?;
     let mut found = Vec::new();
+    let mut pages = Vec::new();
     for name in names.lines().filter(|name| Path::new(name).is_file()) {
         let bytes = fs::read(name).with_context(|| format!("{name} cannot be read"))?;
         let Ok(text) = String::from_utf8(bytes) else { continue };
@@ -33,7 +37,11 @@ pub fn check() -> Result<()> {
             found.extend(
                 wide_lines(&text).map(|line| format!("{name}:{line}: wrap at 100 columns")),
             );
-            found.extend(missing_names(&text).into_iter().map(|what| format!("{name}: {what}")));
+            let missing = [missing_names(&text), commands.unknown_options(&text)].concat();
+            found.extend(missing.iter().map(|what| format!("{name}: {what}")));
+            if words::is_page(name) {
+                pages.push((name, words::count(&text)));
+            }
         } else if name.ends_with(".rs") {
             found.extend(long_code(name, &text));
             if reads_wall_clock(name, &text) {
@@ -41,8 +49,17 @@ pub fn check() -> Result<()> {
             }
         }
     }
+    found.extend(words::violations(&pages, words::LIMITS));
     found.retain(|violation| !EXCEPTIONS.iter().any(|e| violation.starts_with(e)));
     if found.is_empty() { Ok(()) } else { bail!("{}", found.join("\n")) }
+}
+
+fn read_commands() -> Result<options::Commands> {
+    let mut reference = String::new();
+    for page in ["docs/reference/commands.md", "docs/reference/settings.md"] {
+        reference += &fs::read_to_string(page).with_context(|| format!("{page} cannot be read"))?;
+    }
+    Ok(options::Commands::parse(&reference))
 }
 
 fn reads_wall_clock(name: &str, text: &str) -> bool {
