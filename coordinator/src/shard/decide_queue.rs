@@ -111,6 +111,9 @@ fn decide_if_possible(
         reply(view.out, queued.ticket, Err(GroupError::Unavailable { reason }));
         return true;
     }
+    if splits_revision(builder, queued) {
+        builder.blocked.insert(queued.group.clone());
+    }
     if builder.waits_for_unfinished(queued) {
         return false;
     }
@@ -123,6 +126,13 @@ fn decide_if_possible(
         return false;
     }
     true
+}
+
+/// Whether the command would read the history in the middle of a batch. The records of a batch
+/// share one revision, so a reader that continues after that revision would miss the rest.
+fn splits_revision(builder: &EntryBuilder, queued: &QueuedCommand) -> bool {
+    matches!(queued.source, CommandSource::Request(Command::History { .. }))
+        && builder.batches.contains_key(&queued.group)
 }
 
 /// Checks the drafts that were changed in place, each once for all its commands. Returns the

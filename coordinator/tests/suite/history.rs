@@ -160,3 +160,16 @@ fn history_of_a_large_group_gives_the_real_owners_or_says_that_it_cannot() {
         assert!(w.history.values().all(|r| r.moved.len() <= 1_000));
     }
 }
+
+#[test]
+fn a_read_between_two_changes_ends_with_a_whole_revision() {
+    let mut w = ShardHarness::new(&[("t", 2)]);
+    let join = |name| Command::Heartbeat(HttpMember::new(name, &["t"]).join_request());
+    w.queue(901, "g", join("a"));
+    w.queue(902, "g", Command::History { since: 0, key: None, until: None });
+    w.queue(903, "g", join("b"));
+    w.run();
+    let Some(Ok(Response::HistoryAt { next, .. })) = w.response(Ticket(902)) else { panic!() };
+    let revision = |number| w.history[&("g".into(), number)].revision;
+    assert!(revision(next - 1) < revision(next), "{:?}", w.history);
+}
