@@ -128,7 +128,16 @@ impl Caller {
 
     pub fn whoami(&self) -> Whoami {
         let role = self.principal.as_ref().map_or(Role::Admin, |p| p.role);
-        Whoami { principal: self.name().into(), role: role.to_string(), groups: self.prefixes() }
+        let role_groups = match self.principal.as_ref().map(|p| &p.groups) {
+            Some(Groups::Prefixes(prefixes)) => prefixes.clone(),
+            Some(Groups::All) | None => Vec::new(),
+        };
+        Whoami {
+            principal: self.name().into(),
+            role: role.to_string(),
+            groups: self.prefixes(),
+            role_groups,
+        }
     }
 }
 

@@ -288,7 +288,7 @@ pub fn group(v: core::GroupView) -> api::GroupView {
             .chain(v.members.into_iter().map(|m| member(m, &v.keys)))
             .collect(),
         missing_topics: v.missing_topics.into_iter().map(String::from).collect(),
-        keys: Some(v.keys.len() as u64).filter(|count| *count > 0),
+        keys: Some(v.keys.len() as u64 + v.omitted_keys).filter(|count| *count > 0),
         unplaced: Some(v.unplaced).filter(|count| *count > 0),
         unserved_pools: v.unserved_pools.into_iter().map(|(pool, n)| (pool.into(), n)).collect(),
         holds: v.holds.into_iter().map(hold).collect(),

@@ -6,8 +6,7 @@ mod tests;
 use crate::{
     api::{Api, Connection, Exit, Failure, Format, print_json},
     backup_file::{self, Summary, Writer},
-    output::{print, print_error, print_note},
-    text::printable,
+    output::{list_names, print, print_error, print_note},
 };
 use baton_api_types::{BackupCount, BackupRecord, ClusterView};
 use std::path::{Path, PathBuf};
@@ -65,7 +64,7 @@ impl Options {
 
 /// Names the topics whose offsets a restore leaves out.
 pub fn warn_of_deleted_topics(summary: &Summary) {
-    let deleted = printable(&summary.deleted_topics().join(", "));
+    let deleted = list_names(&summary.deleted_topics());
     if !deleted.is_empty() {
         print_error(&format!("warning: offsets of deleted topics are not restored: {deleted}"));
     }

@@ -3,7 +3,7 @@
 use crate::{
     api::{Api, Exit, Failure, parse},
     group_list::path,
-    output::{count, partitions},
+    output::{count, list_names, partitions},
     report::{done, note},
     stalls,
     text::suggest,
@@ -39,7 +39,7 @@ pub fn rack(api: &Api, group: &str, rack: String, wait: bool) -> Result<Exit, Fa
 }
 
 fn report(api: &Api, group: &str, members: &[String], wait: bool) -> Result<Exit, Failure> {
-    let (json, names) = (DrainResponse { members: members.to_vec() }, members.join(", "));
+    let (json, names) = (DrainResponse { members: members.to_vec() }, list_names(members));
     if !wait {
         let describe = suggest("group describe", &[group]);
         let text = format!("draining {names} of {group}; {describe} shows what they still own");
@@ -65,7 +65,7 @@ fn report(api: &Api, group: &str, members: &[String], wait: bool) -> Result<Exit
         }
         let successors = successors(&g, members);
         if !successors.is_empty() {
-            owned += &format!("\nwaiting for {} to prepare", successors.join(", "));
+            owned += &format!("\nwaiting for {} to prepare", list_names(&successors));
         } else if probation_seen.is_some_and(|at| at.elapsed() < PROBATION_WAIT) {
             owned += "\nwaiting for new members to pass their probation";
         } else if g.state == GroupState::Stable {
@@ -92,7 +92,7 @@ fn describe_obstacle(g: &GroupView) -> String {
     let with_room = |ids: &[String]| {
         let all = g.members.iter().filter(has_room).map(|m| &m.member_id);
         let found: Vec<String> = all.filter(|id| ids.contains(id)).cloned().collect();
-        (!found.is_empty()).then(|| stalls::list_names(&found))
+        (!found.is_empty()).then(|| list_names(&found))
     };
     if let Some(postponed) = health.postponed.first() {
         format!("moves are postponed.\n{}", stalls::describe_postponed(postponed))

@@ -3,6 +3,7 @@
 use crate::{
     api::{Api, Exit, Failure},
     group_list::path,
+    key_details,
     output::partitions,
     text::{printable, suggest},
     warm,
@@ -62,7 +63,8 @@ impl Focus {
                 format!("{id} owns {}.{}", partitions(&m.assigned), limit.unwrap_or_default())
             }));
         };
-        let all: AssignmentResponse = api.get(&path(&g.group, "/assignment"))?;
+        let all: AssignmentResponse =
+            key_details::read_about(api, &path(&g.group, "/assignment"), self.key.as_deref())?;
         let mut all = all.partitions.iter();
         let Some(p) = all.find(|p| self.has_partition(&p.topic, p.partition, p.key.as_deref()))
         else {

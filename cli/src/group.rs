@@ -14,8 +14,8 @@ use crate::{
     member_table::member_table,
     offsets,
     output::{
-        add_partition, count, duration, key_names, partition_names, partition_noun, print,
-        print_json_line, print_note, print_raw, table, time,
+        add_partition, count, duration, key_names, list_names, partition_names, partition_noun,
+        print, print_json_line, print_note, print_raw, table, time,
     },
     plan, rebalances,
     report::done,
@@ -256,8 +256,8 @@ fn subtopology_row(s: &SubtopologyView) -> Vec<String> {
     vec![
         s.subtopology_id.clone(),
         s.tasks.to_string(),
-        reads.join(", "),
-        s.state_changelog_topics.join(", "),
+        list_names(&reads),
+        list_names(&s.state_changelog_topics),
     ]
 }
 
@@ -323,7 +323,7 @@ fn history_line(r: &HistoryRecord, key: Option<&str>) -> String {
         r.planned
             .iter()
             .for_each(|m| add_partition(&mut all, &m.topic, m.partition, m.key.as_deref()));
-        format!(" ({})", all.iter().map(partition_names).collect::<Vec<_>>().join("; "))
+        format!(" ({})", partition_names(&all))
     });
     format!(
         "{}  {:<12} {}{}{}",
@@ -409,5 +409,8 @@ fn watch(api: &Api, group: &str) -> Result<Exit, Failure> {
         }
         std::thread::sleep(WATCH_INTERVAL);
         found = read(found.next)?;
+        if found.truncated && !found.records.is_empty() {
+            print_note("some changes may be missing here, because the group changes too quickly");
+        }
     }
 }

@@ -12,6 +12,13 @@ const NAME_MAX: usize = 249;
 const AS_LINES: &str = "If each line is a name exactly as written, pass --format lines";
 const NOT_UNICODE: &str = "the text is neither UTF-8 nor UTF-16; save it as UTF-8";
 const AS_CSV: &str = "pass --format csv, or --column NAME if it has a header";
+/// How lines begin that are evidently not names.
+const MARKUP: &[(&str, &[&str])] = &[
+    ("a comment", &["#", "//", "/*", "-- ", "; ", "<!--"]),
+    ("a merge conflict", &["<<<<<<<", "|||||||", "=======", ">>>>>>>"]),
+    ("YAML or Markdown", &["---", "- ", "* ", "```"]),
+    ("HTML or XML", &["<!", "<?", "</", "<html"]),
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
@@ -195,6 +202,27 @@ impl KeyList {
             return;
         };
         self.warnings.push(format!("the list looks like {advice}. {AS_LINES}"));
+    }
+
+    /// The plain lines that look like markup, in order: how each begins, and why it is refused.
+    /// Lines that begin alike appear once.
+    pub fn find_markup(&self) -> Vec<(&str, String)> {
+        let mut found = Vec::new();
+        for (name, number) in self.names.iter().filter(|_| self.format == Format::Lines) {
+            let text = name.trim_start();
+            found.extend(MARKUP.iter().find_map(|(kind, marks)| {
+                let rest = marks.iter().find_map(|mark| text.strip_prefix(mark))?;
+                Some((number, &name[..name.len() - rest.len()], name, kind))
+            }));
+        }
+        found.sort();
+        let mut seen = BTreeSet::new();
+        found.retain(|(_, start, ..)| seen.insert(*start));
+        let describe = |(number, start, name, kind)| {
+            let problem = format!("line {number}: {name:?} looks like {kind}, but would be a key");
+            (start, format!("{problem}. {AS_LINES}"))
+        };
+        found.into_iter().map(describe).collect()
     }
 
     /// False if [`KeyList::check_replacements`] succeeds for any group.

@@ -9,14 +9,14 @@ use crate::{
     group_list::path,
     key_details,
     key_list::ListOptions,
-    output::{count, key_names, print, print_error, table},
+    output::{count, key_names, list_names, print, print_error, shorten, table},
     report::{done, note},
     stalls,
     text::{printable, suggest},
 };
 use baton_api_types::{
     GroupView, HistoryResponse, KeyDetails, KeysChangeDetails, KeysPatch, KeysRequest, NewKey,
-    OwnerState, SetKeysQuery,
+    OwnerState, SetKeysQuery, code,
 };
 use baton_client::http::Method;
 use clap::ArgAction;
@@ -42,7 +42,7 @@ pub enum Command {
         /// Allow moving a working key to a pool without members
         #[arg(long)]
         force: bool,
-        /// Only show what would change
+        /// Only show what would change, and exit as the real run would
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
@@ -104,7 +104,8 @@ pub enum Command {
     /// Keys that remain keep their owners and offsets, and the values, pools and weights that the
     /// list omits. Blank lines and duplicates are skipped. The file has one name per line, a psql
     /// table, a JSON array or CSV, in UTF-8 or in UTF-16 with a byte order mark. In plain lines,
-    /// spaces, commas and quotes are part of the name.
+    /// spaces, commas and quotes are part of the name. Without --format, a line that looks like a
+    /// comment or other markup is refused, unless the group already has such a key.
     Set {
         /// The group id
         group: String,
@@ -116,7 +117,7 @@ pub enum Command {
         /// key to a pool without members
         #[arg(long)]
         force: bool,
-        /// Only show what would change
+        /// Only show what would change, and exit as the real run would
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
@@ -179,11 +180,24 @@ fn change(
     path: &str,
     body: &impl Serialize,
 ) -> Result<KeysChangeDetails, Failure> {
-    let changed: KeysChangeDetails = parse(&api.call_slowly(method, path, body)?)?;
-    if let Some(reason) = &changed.needs_force {
-        print_error(&format!("note: this needs --force: {}", printable(reason)));
+    parse(&api.call_slowly(method, path, body)?)
+}
+
+/// Prints what a dry run would change with `--force`, and fails as the real run would.
+fn refuse(
+    api: &Api,
+    group: &str,
+    changed: &KeysChangeDetails,
+    code: &str,
+    reason: &str,
+) -> Result<Exit, Failure> {
+    // With JSON, a command that fails prints only its error.
+    if !api.json {
+        removed::print_notes(group, changed, true);
+        print(&describe(group, changed, true));
     }
-    Ok(changed)
+    let message = format!("{}, so this needs --force", printable(reason));
+    Err(Failure { code: Some(code.into()), ..Failure::new(message) })
 }
 
 fn add(
@@ -201,6 +215,9 @@ fn add(
         query += &format!("&force={force}&dry_run={dry_run}");
     }
     let changed = change(api, Method::PATCH, &path(group, &query), &patch)?;
+    if let Some(reason) = &changed.needs_force {
+        return refuse(api, group, &changed, code::FORCE_REQUIRED, reason);
+    }
     removed::print_notes(group, &changed, dry_run);
     let is_weighted = || {
         api.get::<GroupView>(&path(group, ""))
@@ -264,8 +281,8 @@ fn suspend(
         warn_if_unconfirmed(api, group)?;
     }
     let text = match &changed.suspended[..] {
-        [] => format!("no change, already suspended: {}", stalls::list_names(&patch.suspend)),
-        names => format!("suspended {}: {}", count(names.len(), "key"), stalls::list_names(names)),
+        [] => format!("no change, already suspended: {}", list_names(&patch.suspend)),
+        names => format!("suspended {}: {}", count(names.len(), "key"), list_names(names)),
     };
     done(api, &changed, &text)
 }
@@ -301,7 +318,7 @@ fn resume(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
     let changed = change(api, Method::PATCH, &path(group, "/keys"), &patch)?;
     let names = changed.resumed.iter().map(String::as_str);
     let text = match changed.resumed_count.unwrap_or(0) as usize {
-        0 => format!("no change, not suspended: {}", stalls::list_names(&patch.resume)),
+        0 => format!("no change, not suspended: {}", list_names(&patch.resume)),
         total => format!("resumed {}: {}", count(total, "key"), key_names(names, total)),
     };
     done(api, &changed, &text)
@@ -319,12 +336,16 @@ fn set(
     }
     let path = path(group, &format!("/keys?force={force}&dry_run={dry_run}&restore={restore}"));
     let changed = change(api, Method::PUT, &path, &request)?;
-    removed::print_notes(group, &changed, dry_run);
     let c = &changed.change;
     let before = c.count + c.removed_count - c.added_count;
     if dry_run && !force && 2 * c.removed_count > before {
-        print_error("note: this removes more than half of the keys, so it needs --force");
+        let reason = format!("the list removes {} of {before} keys", c.removed_count);
+        return refuse(api, group, &changed, code::TOO_MANY_KEYS_REMOVED, &reason);
     }
+    if let Some(reason) = &changed.needs_force {
+        return refuse(api, group, &changed, code::FORCE_REQUIRED, reason);
+    }
+    removed::print_notes(group, &changed, dry_run);
     done(api, &changed, &describe(group, &changed, dry_run))
 }
 
@@ -362,8 +383,10 @@ fn describe(group: &str, changed: &KeysChangeDetails, dry_run: bool) -> String {
 }
 
 fn list(api: &Api, group: &str, prefix: Option<&str>, suspended: bool) -> Result<Exit, Failure> {
-    let mut keys = key_details::read_all(api, group, prefix)?;
-    keys.retain(|k| !suspended || k.suspended.is_some());
+    let keys = match suspended {
+        true => key_details::read_suspended(api, group, prefix)?,
+        false => key_details::read_all(api, group, prefix)?,
+    };
     if api.json {
         print_json(&keys);
     } else if keys.is_empty() {
@@ -381,10 +404,6 @@ fn list(api: &Api, group: &str, prefix: Option<&str>, suspended: bool) -> Result
 
 fn row(details: KeyDetails, default_pool: &str) -> Vec<String> {
     let KeyDetails { view: k, stall, suspended, value, pool } = details;
-    let mut value = value.unwrap_or_default();
-    if let Some((end, _)) = value.char_indices().nth(VALUE_SHOWN_MAX) {
-        value.replace_range(end.., "...");
-    }
     let ownership = match k.state {
         OwnerState::Assigned | OwnerState::Free => None,
         OwnerState::PendingRevocation => Some("pending revocation"),
@@ -406,7 +425,7 @@ fn row(details: KeyDetails, default_pool: &str) -> Vec<String> {
         k.address.unwrap_or_else(|| "-".into()),
         k.weight.to_string(),
         k.offset.map_or("-".into(), |offset| offset.to_string()),
-        value,
+        shorten(value.unwrap_or_default(), VALUE_SHOWN_MAX),
         states.into_iter().flatten().collect::<Vec<_>>().join(", "),
     ]
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     lag, load,
-    output::{duration, partitions, table, time_of_day},
+    output::{duration, list_names, partitions, table, time_of_day},
     warm,
 };
 use baton_api_types::{
@@ -87,7 +87,7 @@ fn member_row(
         load.map(|(l, unit)| load::amount(l.load, unit)).unwrap_or_default(),
         load.map(|(l, _)| format!("{:.2}", l.share)).unwrap_or_default(),
         subscribes,
-        m.pools.join(", "),
+        list_names(&m.pools),
         partitions(&m.assigned),
         m.max_partitions.map(|n| n.to_string()).unwrap_or_default(),
         unless_empty(&warm::by_topic(warm::upcoming(m, false))),

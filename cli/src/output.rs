@@ -10,6 +10,11 @@ use std::{
     sync::OnceLock,
 };
 
+/// The characters of a table's cell. Every name fits, even with escapes.
+const CELL_MAX: usize = 700;
+/// The characters of a list in one line, beyond which its items are only counted.
+const LIST_MAX: usize = 200;
+
 /// The first error in writing to standard output, unless its reader has closed the pipe.
 static WRITE_ERROR: OnceLock<String> = OnceLock::new();
 
@@ -54,8 +59,10 @@ pub fn print_json_line(value: &impl serde::Serialize) -> std::io::Result<()> {
 
 /// Rows with aligned columns under a header. Columns that are empty in every row are left out.
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
-    let rows: Vec<Vec<String>> =
-        rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
+    let rows: Vec<Vec<String>> = rows
+        .iter()
+        .map(|row| row.iter().map(|cell| shorten(printable(cell), CELL_MAX)).collect())
+        .collect();
     let used: Vec<usize> =
         (0..header.len()).filter(|c| rows.iter().any(|r| !r[*c].is_empty())).collect();
     let width = |c: usize| {
@@ -69,6 +76,14 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let mut lines = vec![line(&|c| header[c].to_string())];
     lines.extend(rows.iter().map(|r| line(&|c| r[c].clone())));
     lines.join("\n")
+}
+
+/// The first `max` characters of a text, followed by `...` if it has more.
+pub fn shorten(mut text: String, max: usize) -> String {
+    if let Some((end, _)) = text.char_indices().nth(max) {
+        text.replace_range(end.., "...");
+    }
+    text
 }
 
 /// The width of the widest cell that is not far wider than most. Such a cell shifts only its own row.
@@ -122,10 +137,11 @@ pub fn time_of_day(at_ms: u64) -> String {
 
 /// Partition numbers as ranges: `0-3, 7`.
 pub fn ranges(numbers: &[i32]) -> String {
-    list_ranges(numbers).join(", ")
+    join_first(list_ranges("", numbers), ", ", numbers.len())
 }
 
-fn list_ranges(numbers: &[i32]) -> Vec<String> {
+/// Each range after `prefix`, with its length.
+fn list_ranges(prefix: &str, numbers: &[i32]) -> Vec<(String, usize)> {
     let mut sorted = numbers.to_vec();
     sorted.sort_unstable();
     let mut out: Vec<(i32, i32)> = Vec::new();
@@ -135,20 +151,49 @@ fn list_ranges(numbers: &[i32]) -> Vec<String> {
             _ => out.push((n, n)),
         }
     }
-    let range = |(a, b): &(i32, i32)| if a == b { a.to_string() } else { format!("{a}-{b}") };
-    out.iter().map(range).collect()
+    let range = |(a, b): (i32, i32)| match b - a {
+        0 => (format!("{prefix}{a}"), 1),
+        more => (format!("{prefix}{a}-{b}"), more as usize + 1),
+    };
+    out.into_iter().map(range).collect()
+}
+
+/// Joins as many texts as fit into a line, but at least one, and counts the rest of `total` items.
+/// Each text comes with the number of items that it covers.
+pub fn join_first(
+    texts: impl IntoIterator<Item = (String, usize)>,
+    separator: &str,
+    total: usize,
+) -> String {
+    let (mut shown, mut length, mut more) = (Vec::new(), 0, total);
+    for (text, items) in texts {
+        length += text.chars().count() + separator.len();
+        if length > LIST_MAX && !shown.is_empty() {
+            break;
+        }
+        shown.push(text);
+        more = more.saturating_sub(items);
+    }
+    match more {
+        0 => shown.join(separator),
+        _ if separator == ", " => format!("{} and {more} more", shown.join(separator)),
+        _ => format!("{}{separator}and {more} more", shown.join(separator)),
+    }
+}
+
+/// The first of these names: `acme, globex and 3 more`.
+pub fn list_names(names: &[impl AsRef<str>]) -> String {
+    key_names(names.iter().map(AsRef::as_ref), names.len())
 }
 
 /// The first names of `total` keys: `acme, globex and 3 more`. An empty name is a key that is gone.
 pub fn key_names<'a>(names: impl IntoIterator<Item = &'a str>, total: usize) -> String {
     const SHOWN_MAX: usize = 10;
-    let known = names.into_iter().filter(|name| !name.is_empty());
-    let shown: Vec<String> = known.take(SHOWN_MAX).map(printable).collect();
-    match total.saturating_sub(shown.len()) {
-        0 => shown.join(", "),
-        more if shown.is_empty() => count(more, "key"),
-        more => format!("{} and {more} more", shown.join(", ")),
+    let mut known = names.into_iter().filter(|name| !name.is_empty()).peekable();
+    if total > 0 && known.peek().is_none() {
+        return count(total, "key");
     }
+    join_first(known.take(SHOWN_MAX).map(|name| (printable(name), 1)), ", ", total)
 }
 
 /// Adds a partition to a list that is grouped by topic.
@@ -164,18 +209,22 @@ pub fn add_partition(all: &mut Vec<TopicPartitions>, topic: &str, number: i32, k
 
 /// Partitions of a topic: `orders 0-3, 7`. Keys appear by name. Tasks have the names that Kafka
 /// Streams gives them: 1_0 to 1_3 and 1_7 are `1_0-3, 1_7`.
-pub fn partition_names(t: &TopicPartitions) -> String {
+fn names_in_topic(t: &TopicPartitions) -> String {
     let (topic, numbers) = (&t.topic, &t.partitions);
     if topic == KEYS_TOPIC {
         return key_names(t.keys.iter().map(String::as_str), numbers.len());
     }
     match subtopology_of(topic) {
-        Some(id) => {
-            let tasks = list_ranges(numbers).into_iter().map(|range| format!("{id}_{range}"));
-            tasks.collect::<Vec<_>>().join(", ")
-        }
+        Some(id) => join_first(list_ranges(&format!("{id}_"), numbers), ", ", numbers.len()),
         None => format!("{topic} {}", ranges(numbers)),
     }
+}
+
+/// The first partitions of these topics: `orders 0-3; refunds 1; and 12 more`.
+pub fn partition_names(topics: &[TopicPartitions]) -> String {
+    let used = topics.iter().filter(|t| !t.partitions.is_empty());
+    let total = used.clone().map(|t| t.partitions.len()).sum();
+    join_first(used.map(|t| (names_in_topic(t), t.partitions.len())), "; ", total)
 }
 
 /// What partitions of these topics are called: `partition`, `task` or `key`.
@@ -193,9 +242,7 @@ pub fn partition_noun<'a>(topics: impl IntoIterator<Item = &'a str>) -> &'static
 /// The number of partitions and their ranges: `4: orders 0-3`.
 pub fn partitions(topics: &[TopicPartitions]) -> String {
     let total: usize = topics.iter().map(|t| t.partitions.len()).sum();
-    let each: Vec<String> =
-        topics.iter().filter(|t| !t.partitions.is_empty()).map(partition_names).collect();
-    if each.is_empty() { "0".into() } else { format!("{total}: {}", each.join("; ")) }
+    if total == 0 { "0".into() } else { format!("{total}: {}", partition_names(topics)) }
 }
 
 #[cfg(test)]
@@ -235,6 +282,19 @@ mod tests {
         assert_eq!(partitions(&[of("a", &[])]), "0");
         let tasks = [of("task/0", &[1, 3]), of("task/1", &[0, 1, 2])];
         assert_eq!(partitions(&tasks), "5: 0_1, 0_3; 1_0-2");
+    }
+
+    #[test]
+    fn long_lists_and_cells_are_shortened() {
+        let mut all = Vec::new();
+        (0..1_300).for_each(|n| add_partition(&mut all, &format!("{n:048}"), 0, None));
+        assert!(partitions(&all).ends_with("02 0; and 1297 more"), "{}", partitions(&all));
+        let even: Vec<i32> = (0..50_000).map(|n| 2 * n).collect();
+        assert!(ranges(&even).ends_with(", 100 and 49949 more"), "{}", ranges(&even));
+        let long = "é".repeat(249);
+        assert_eq!(list_names(&[&long, &long]), format!("{long} and 1 more"));
+        let text = table(&["A", "B"], &[vec!["é".repeat(70_000), "1".into()]]);
+        assert!(text.ends_with(&format!("\n{}...  1", "é".repeat(CELL_MAX))));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! What commands say about failing and loading partitions, postponed moves, crashes and suspensions.
 
 use crate::{
-    output::{count, duration, key_names, partition_noun, time},
+    output::{count, duration, key_names, list_names, partition_noun, time},
     text::{printable, suggest},
     warm,
 };
@@ -57,10 +57,6 @@ pub fn explain(g: &GroupView) -> Option<String> {
     texts.extend(describe_suspects(group, h));
     texts.extend(list_suspended(group, h));
     (!texts.is_empty()).then(|| texts.join("\n"))
-}
-
-pub fn list_names(names: &[String]) -> String {
-    key_names(names.iter().map(String::as_str), names.len())
 }
 
 /// The first of `total` lines, indented.

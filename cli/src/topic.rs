@@ -2,15 +2,14 @@
 
 use crate::{
     api::{Api, Exit, Failure, parse},
-    group_list, lag,
+    lag,
     output::{count, print, table},
     question::warn,
     report::{declined, done},
     text::printable,
 };
 use baton_api_types::{
-    GroupLagSummary, GroupView, MemberView, PartitionStatus, TopicRequest, TopicStatus, TopicView,
-    Whoami,
+    GroupLagSummary, PartitionStatus, TopicRequest, TopicStatus, TopicView, Whoami,
 };
 use baton_client::http::{Method, escape};
 use serde_json::{Value, json};
@@ -56,8 +55,9 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
         }
         Command::Delete { topic, yes } => {
             let path = format!("/v1/topics/{}", escape(&topic));
-            api.get::<TopicView>(&path)?;
-            let users = users(api, &topic);
+            let status: TopicStatus = api.get(&format!("{path}/status"))?;
+            let running = status.groups.into_iter().filter(|g| g.members > 0);
+            let users: Vec<String> = running.map(|g| g.group).collect();
             let mut warning =
                 format!("this deletes the committed offsets of {topic} in all groups");
             if !users.is_empty() {
@@ -70,28 +70,6 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             done(api, &json!({"topic": topic, "deleted": true}), &format!("deleted {topic}"))
         }
     }
-}
-
-/// The groups whose members subscribe to a topic, by name or by regular expression, as far as they
-/// can be read. The command also works without this knowledge.
-fn users(api: &Api, topic: &str) -> Vec<String> {
-    let groups = group_list::read(api, &Default::default()).unwrap_or_default();
-    let mut users = Vec::new();
-    for g in groups.into_iter().filter(|g| g.members > 0 && g.partitions != Some(0)) {
-        let members = match api.get::<GroupView>(&group_list::path(&g.group, "")) {
-            Ok(view) => view.members,
-            // The group was deleted meanwhile, or nobody can say whether it uses the topic.
-            Err(_) => continue,
-        };
-        let uses = |m: &MemberView| {
-            m.subscribed_topics.iter().any(|t| t == topic)
-                || m.assigned.iter().chain(&m.target).any(|t| t.topic == topic)
-        };
-        if members.iter().any(uses) {
-            users.push(g.group);
-        }
-    }
-    users
 }
 
 /// At most three of the names: `billing, mail and 4 more`.

@@ -42,9 +42,8 @@ pub fn by_topic<'a>(all: impl IntoIterator<Item = &'a PreparationView>) -> Vec<T
 
 /// For example `3 partitions (orders 0-2)`.
 fn name(all: &[&PreparationView]) -> String {
-    let each: Vec<String> = by_topic(all.iter().copied()).iter().map(partition_names).collect();
     let noun = partition_noun(all.iter().map(|x| x.topic.as_str()));
-    format!("{} ({})", count(all.len(), noun), each.join("; "))
+    format!("{} ({})", count(all.len(), noun), partition_names(&by_topic(all.iter().copied())))
 }
 
 /// The moves that wait for their next owners. The group is stable meanwhile, and nothing stalls.

@@ -10,7 +10,7 @@ use crate::{
     given_up,
     group_list::{self, Filter, path},
     key_details, load,
-    output::{count, duration, key_names, partition_noun, print},
+    output::{count, duration, key_names, list_names, partition_noun, print},
     stalls,
     text::{printable, suggest},
     warm,
@@ -19,6 +19,7 @@ use baton_api_types::{
     ClusterProblem, ClusterView, GroupProblemCode, GroupState, GroupView, HistoryResponse,
     KEYS_TOPIC, KeyDetails, MemberType, MemberView, StuckView, TopicPartitions,
 };
+use baton_client::http::escape;
 use delay::{Delay, delays};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +34,8 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     require_quorum(api, group)?;
     let cluster: ClusterView = api.get("/v1/cluster")?;
     let outside = Outside::of(group, cluster.problems);
-    let mut g: GroupView = match api.get(&path(group, "")) {
+    let key = focus.key.as_deref();
+    let mut g: GroupView = match key_details::read_about(api, &path(group, ""), key) {
         Ok(g) => g,
         // The group does not exist, because it is migrating or every join has failed.
         Err(e) if e.exit == Exit::NotFound && !outside.of_group.is_empty() => {
@@ -58,7 +60,8 @@ pub fn now(api: &Api, group: &str, focus: &Focus) -> Result<Exit, Failure> {
     let defect = verdict.problem.filter(|_| outside.of_group.is_empty());
     let reasons = explain(&g).or(defect).into_iter().chain(verdict.unowned);
     let reason = outside.add_to(&g, reasons.reduce(|a, b| format!("{a}\n{b}")));
-    let history: HistoryResponse = api.get_slowly(&path(group, "/history"))?;
+    let query = key.map(|key| format!("?key={}", escape(key))).unwrap_or_default();
+    let history: HistoryResponse = api.get_slowly(&path(group, &format!("/history{query}")))?;
     let records = focus.select(&history.records);
     let (given_up, incidents) =
         (given_up::recent(&records, &g), warm::incidents(&records, now_ms()));
@@ -439,7 +442,7 @@ fn missing_topics(g: &GroupView) -> Option<String> {
         format!(
             "Members subscribe to topics that do not exist: {}.\n  Correct the subscription, or \
              {remedy}.",
-            printable(&g.missing_topics.join(", "))
+            list_names(&g.missing_topics)
         )
     })
 }

@@ -138,15 +138,21 @@ pub fn decide_request(
         Command::Plan(_) | Command::Load { .. } | Command::IssueTicket(_) => {
             Err(GroupError::UnknownGroup { group: group.clone() })
         }
-        Command::Describe => {
-            let (g, c) = (require_group(draft, group)?, draft.context);
-            let times = LeaderTimes::of(g, c.wall_us, c.time_ms, c.timing, draft.checkup());
-            let view = group_view(group, g, c.limits.default_assignor(), &times, c.metadata);
-            Ok(Response::Group(Box::new(view)))
-        }
+        Command::Describe => describe_group(draft, group, None),
         Command::History { .. } => require_group(draft, group)
             .map(|g| Response::HistoryAt { first: g.history.first, next: g.history.next }),
     }
+}
+
+fn describe_group(
+    draft: &Draft,
+    group: &GroupId,
+    key: Option<&KeyName>,
+) -> Result<Response, GroupError> {
+    let (g, c) = (require_group(draft, group)?, draft.context);
+    let times = LeaderTimes::of(g, c.wall_us, c.time_ms, c.timing, draft.checkup());
+    let view = group_view(group, g, c.limits.default_assignor(), &times, c.metadata, key);
+    Ok(Response::Group(Box::new(view)))
 }
 
 fn commit(draft: &mut Draft, group: &GroupId, commit: &Commit) -> Result<Response, GroupError> {
@@ -163,8 +169,12 @@ fn decide_keys(
 ) -> Result<Response, GroupError> {
     match command {
         KeysCommand::Change(change) => keys::change(draft, group, change),
-        KeysCommand::List { prefix, first, limit } => {
-            Ok(keys::list(require_group(draft, group)?, draft.context, prefix, first, *limit))
+        KeysCommand::List { first, listing: Listing::Description, .. } => {
+            describe_group(draft, group, Some(first))
+        }
+        KeysCommand::List { prefix, first, limit, listing } => {
+            let group = require_group(draft, group)?;
+            Ok(keys::list(group, draft.context, prefix, first, *limit, *listing))
         }
         KeysCommand::Commit { keys: names, commit: c } => {
             let resolved = keys::resolve_commit(require_group(draft, group)?, names, c)?;

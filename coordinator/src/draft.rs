@@ -114,6 +114,10 @@ impl<'a> Draft<'a> {
             violation: None,
         }
     }
+    /// A copy of the drafted group, on which a change can be tried without any effect.
+    pub fn fork(&self) -> Self {
+        Self::of(self.share(), self.last_token, self.context)
+    }
     /// Whether the group has recorded newer metadata than this node has. Then nothing may be
     /// decided that depends on metadata (`safety.md` 23).
     pub fn image_is_behind(&self) -> bool {

@@ -898,4 +898,5 @@ export type Whoami = {
   groups?: Array<string>;
   principal: string;
   role: "read" | "member" | "admin";
+  role_groups?: Array<string>;
 };

@@ -20,10 +20,11 @@ use axum::{extract::State, http::StatusCode};
 use baton_api_types::*;
 use baton_coordinator::types::pause::PAUSE_MAX_MS;
 use baton_coordinator::{
-    command::{Command, Drain, GroupView as View, KeysCommand, Response},
+    command::{Command, Drain, GroupView as View, KeysCommand, Listing, Response},
     types::ids::{GroupId, MemberId},
     types::{
         config::Setting,
+        encoding::FeatureLevel,
         topics::{MetaCommand, Metadata},
     },
 };
@@ -63,8 +64,15 @@ async fn topology<B: Backend>(node: &B, view: &View) -> Result<Option<StreamsVie
     }
 }
 
-async fn view<B: Backend>(node: &B, group: String, q: MetaQuery) -> Result<View, ApiError> {
-    match request_group_at(node, group, Command::Describe, q, None).await? {
+async fn view<B: Backend>(node: &B, group: String, q: DescribeQuery) -> Result<View, ApiError> {
+    // During an upgrade, the leader may only know how to describe all keys.
+    let key = q.key.filter(|_| node.metadata().feature_level >= FeatureLevel::V0_9);
+    let command = key.map_or(Command::Describe, |key| {
+        let (prefix, listing) = (String::new(), Listing::Description);
+        Command::Keys(KeysCommand::List { prefix, first: key.into(), limit: 1, listing })
+    });
+    let at = MetaQuery { min_meta_revision: q.min_meta_revision };
+    match request_group_at(node, group, command, at, None).await? {
         Response::Group(view) => Ok(*view),
         _ => Err(ApiError::unexpected_response()),
     }
@@ -74,7 +82,7 @@ pub async fn describe<B: Backend>(
     State(node): State<B>,
     reader: Reader,
     InPath(group): InPath<String>,
-    InQuery(q): InQuery<MetaQuery>,
+    InQuery(q): InQuery<DescribeQuery>,
 ) -> ReadResult {
     let size = node.read_size(&group, GroupRead::Partitions).await;
     reader.respond(size, description(node, group, q)).await
@@ -83,7 +91,7 @@ pub async fn describe<B: Backend>(
 async fn description<B: Backend>(
     node: B,
     group: String,
-    q: MetaQuery,
+    q: DescribeQuery,
 ) -> Result<Payload, ApiError> {
     let view = match view(&node, group.clone(), q).await {
         Err(e)
@@ -106,7 +114,7 @@ pub async fn assignment<B: Backend>(
     State(node): State<B>,
     reader: Reader,
     InPath(group): InPath<String>,
-    InQuery(q): InQuery<MetaQuery>,
+    InQuery(q): InQuery<DescribeQuery>,
 ) -> ReadResult {
     let size = node.read_size(&group, GroupRead::Partitions).await;
     let read = async move {

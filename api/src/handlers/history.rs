@@ -31,20 +31,24 @@ async fn read<B: Backend>(node: B, group: String, q: HistoryQuery) -> Result<Pay
     let partition = q.partition.as_deref().map(topic_and_number).transpose()?;
     let since = q.since.unwrap_or(0);
     let id = GroupId::from(group.as_str());
-    let command = Command::History { since, key: q.key.as_deref().map(Into::into), until: q.until };
+    // Only earlier records tell whether a member that is removed has owned the partition.
+    let first = if partition.is_some() || q.key.is_some() { 0 } else { since };
+    let key = q.key.as_deref().map(Into::into);
+    let command = Command::History { since: first, key, until: q.until };
     let (records, has_gap) = match request_group(&node, group, command, None).await? {
         Response::History(records) => (records, false),
         Response::TruncatedHistory(records) => (records, true),
         _ => return Err(ApiError::unexpected_response()),
     };
+    let (earlier, wanted) = records.split_at(records.partition_point(|r| r.revision < since));
     // Below feature level 7, only the number of records shows a gap.
-    let truncated = has_gap
-        || records.len() >= Limits::default().history_max
-        || records.iter().map(|r| r.count_listed()).sum::<usize>() >= READ_MAX;
-    let shortened_until = records.iter().rfind(|r| r.is_shortened).map(|r| r.revision);
+    let truncated = has_gap && earlier.is_empty()
+        || wanted.len() >= Limits::default().history_max
+        || wanted.iter().map(|r| r.count_listed()).sum::<usize>() >= READ_MAX;
+    let shortened_until = wanted.iter().rfind(|r| r.is_shortened).map(|r| r.revision);
     // `next` is based on the unfiltered records. Otherwise a client with a filter would get the
     // same records again.
-    let next = records.last().map_or(since, |r| r.revision.saturating_add(1));
+    let next = wanted.last().map_or(since, |r| r.revision.saturating_add(1));
     let mut records: Vec<HistoryRecord> = records.into_iter().map(convert::history).collect();
     if let Some((topic, number)) = partition {
         keep_partition(&mut records, None, |m| m.topic == topic && m.partition == number);
@@ -52,6 +56,7 @@ async fn read<B: Backend>(node: B, group: String, q: HistoryQuery) -> Result<Pay
     if let Some(key) = &q.key {
         keep_partition(&mut records, Some(key), |m| m.key == q.key);
     }
+    records.retain(|r| r.revision >= since);
     if q.member.is_some() {
         let names = |m: &Moved| m.from == q.member || m.to == q.member;
         records.retain(|r| r.member_id == q.member || r.moved.iter().chain(&r.planned).any(names));

@@ -16,7 +16,7 @@ use crate::{
 use axum::extract::State;
 use baton_api_types::*;
 use baton_coordinator::{
-    command::{self as core, Command, GroupError, KeysChange, KeysCommand, Response},
+    command::{self as core, Command, GroupError, KeysChange, KeysCommand, Listing, Response},
     credentials::mask,
     types::{ids::KeyName, names::check_id},
 };
@@ -32,8 +32,13 @@ pub async fn list<B: Backend>(
     let prefix = q.prefix.unwrap_or_default();
     let size = node.read_size(&group, GroupRead::Partitions).await.min(limit * KEY_ITEM_BYTES);
     let read = async move {
-        let items = read(&node, group, prefix, after.as_str().into(), limit + LOOKAHEAD).await?;
-        Payload::json(&page(items, |item| &item.view.key, &after, limit))
+        let listing = if q.suspended { Listing::Suspended } else { Listing::All };
+        let first = after.as_str().into();
+        let items = read(&node, group, prefix, first, limit + LOOKAHEAD, listing).await?;
+        let mut page = page(items, |item| &item.view.key, &after, limit);
+        // A leader that runs Baton 0.8 lists all keys.
+        page.items.retain(|item| !q.suspended || item.suspended.is_some());
+        Payload::json(&page)
     };
     reader.respond(size, read).await
 }
@@ -42,7 +47,7 @@ pub async fn list_removed<B: Backend>(
     State(node): State<B>,
     reader: Reader,
     InPath(group): InPath<String>,
-    InQuery(q): InQuery<KeysQuery>,
+    InQuery(q): InQuery<RemovedKeysQuery>,
 ) -> ReadResult {
     let (limit, after) = (page_size(q.limit), q.page.unwrap_or_default());
     let (prefix, first) = (q.prefix.unwrap_or_default(), after.as_str().into());
@@ -98,7 +103,7 @@ pub async fn get<B: Backend>(
 ) -> Result<Json<KeyDetails>, ApiError> {
     check_id(&key).map_err(|detail| ApiError::invalid_field("key", detail))?;
     let name = KeyName::from(key.as_str());
-    let found = read(&node, group, String::new(), name.clone(), 1).await?.pop();
+    let found = read(&node, group, String::new(), name.clone(), 1, Listing::All).await?.pop();
     let unknown = || BackendError::Group(GroupError::UnknownKey { key: name });
     Ok(Json(found.filter(|item| item.view.key == key).ok_or_else(unknown)?))
 }
@@ -109,8 +114,9 @@ async fn read<B: Backend>(
     prefix: String,
     first: KeyName,
     limit: usize,
+    listing: Listing,
 ) -> Result<Vec<KeyDetails>, ApiError> {
-    let command = Command::Keys(KeysCommand::List { prefix, first, limit: limit as u32 });
+    let command = Command::Keys(KeysCommand::List { prefix, first, limit: limit as u32, listing });
     match request_group(node, group, command, None).await? {
         Response::Keys(keys) => Ok(keys.into_iter().map(key_view).collect()),
         _ => Err(ApiError::unexpected_response()),

@@ -80,6 +80,10 @@ pub async fn put_layout<B: Backend>(
     InBody(b, _claim): InBody<TopicLayout, LARGE_BODY_MAX>,
 ) -> Result<WithRevision<Json<TopicLayout>>, ApiError> {
     let name = TopicName::from(topic);
+    // The layout takes far more memory than its lists, and on every node.
+    let Json(TopicView { partitions, .. }) = topic_view(&*node.fresh_metadata().await?, &name)?;
+    Layout::check_lengths(b.zones.len(), b.weights.len(), partitions)
+        .map_err(BackendError::Meta)?;
     let layout = Layout {
         zones: b.zones.into_iter().map(|z| z.into_iter().collect()).collect(),
         weights: b.weights,

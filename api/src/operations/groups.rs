@@ -2,7 +2,7 @@
 
 use super::{
     Content::{Empty, Json},
-    MIN_META_REVISION, Operation, PAGE, PREFIX, Type, optional,
+    MIN_META_REVISION, Operation, PAGE, PREFIX, Parameter, Type, optional,
 };
 use crate::{
     backend::Backend,
@@ -10,6 +10,13 @@ use crate::{
 };
 use axum::routing::on;
 use baton_security::Role::{Admin, Member, Read};
+
+const ABOUT_KEY: Parameter = optional(
+    "key",
+    Type::Text,
+    "List only this key, and a few others that explain the group's delays and failures. Ignored \
+     until an upgrade from 0.8 is finished.",
+);
 
 impl<B: Backend> Operation<B> {
     /// Heartbeats come first, because each request searches its operation here.
@@ -174,7 +181,7 @@ impl<B: Backend> Operation<B> {
             summary: "Get a group with its members, held partitions and the reasons for any delay",
             body: None,
             response: Json("GroupView"),
-            query: &[MIN_META_REVISION],
+            query: &[ABOUT_KEY, MIN_META_REVISION],
         },
         Operation {
             method: "delete",
@@ -288,7 +295,7 @@ impl<B: Backend> Operation<B> {
             summary: "Get the owner and the fencing token of every partition",
             body: None,
             response: Json("AssignmentResponse"),
-            query: &[MIN_META_REVISION],
+            query: &[ABOUT_KEY, MIN_META_REVISION],
         },
         Operation {
             method: "get",

@@ -28,7 +28,12 @@ impl<B: Backend> Operation<B> {
             summary: "List a group's keys by name, with their owners",
             body: None,
             response: Json("KeyPage"),
-            query: &[PREFIX, PAGE, LIMIT],
+            query: &[
+                PREFIX,
+                optional("suspended", Type::Boolean, "With `true`, only suspended keys."),
+                PAGE,
+                LIMIT,
+            ],
         },
         Operation {
             method: "get",

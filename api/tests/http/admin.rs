@@ -130,6 +130,7 @@ async fn a_classic_group_is_described_with_generation_and_protocol() {
         holds: vec![],
         partitions: vec![],
         keys: Default::default(),
+        omitted_keys: 0,
         unplaced: Default::default(),
         unserved_pools: Default::default(),
         health: Default::default(),
@@ -182,6 +183,7 @@ pub fn group_view() -> GroupView {
             state: OwnerState::PendingRevocation,
         }],
         keys: Default::default(),
+        omitted_keys: 0,
         unplaced: Default::default(),
         unserved_pools: Default::default(),
         health: Default::default(),
@@ -251,7 +253,8 @@ async fn groups_are_listed_and_described_and_their_history_is_filtered() {
     assert_eq!(v["records"][0]["silent_ms"], 15_000);
     assert_eq!(
         fake.last_request().0.command,
-        Command::History { since: 5, key: None, until: None }
+        Command::History { since: 0, key: None, until: None },
+        "earlier records tell who owns the partition"
     );
     assert_eq!(call(at, "DELETE", "/v1/groups/g?force=true", "").await.status, 204);
     assert_eq!(fake.last_request().0.command, Command::DeleteGroup { force: true });

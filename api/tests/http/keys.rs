@@ -58,7 +58,7 @@ async fn a_replacement_of_the_full_size_is_one_command_and_a_longer_list_is_refu
     assert!(c.replaces && c.force && !c.dry_run && c.add.len() == KEYS_MAX);
     keys.fill("x".into());
     keys.push("x".into());
-    assert!(put(&keys).await.problem("INVALID_FIELD").detail.contains("at most 100000 keys"));
+    assert!(put(&keys).await.problem("INVALID_FIELD").detail.contains("at most 100000 items"));
 }
 
 #[tokio::test]

@@ -5,10 +5,7 @@ pub use crate::{
     settings::{GroupConfig, GroupConfigPatch, SettingList, SettingView},
 };
 
-use crate::{
-    GroupHealth, PreparationView, StreamsView, TopicPartitions, member::MemberState,
-    null_as_default,
-};
+use crate::{GroupHealth, PreparationView, StreamsView, TopicPartitions, member::MemberState};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -29,11 +26,21 @@ pub struct TopicRequest {
 #[serde(deny_unknown_fields)]
 pub struct TopicLayout {
     /// For each partition, the zones close to it, at most 16. Used by the `rack-aware` assignor.
-    #[serde(default, deserialize_with = "null_as_default")]
+    #[serde(default, deserialize_with = "crate::limited::zones")]
     pub zones: Vec<Vec<String>>,
     /// The weight of each partition. Used by the `weighted` assignor.
-    #[serde(default, deserialize_with = "null_as_default")]
+    #[serde(default, deserialize_with = "crate::limited::list_or_null")]
     pub weights: Vec<u32>,
+}
+
+/// Query of `GET /v1/groups/{group}` and its `/assignment`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DescribeQuery {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_meta_revision: Option<u64>,
 }
 
 /// A topic.
@@ -442,4 +449,8 @@ pub struct Whoami {
     /// The prefixes of the groups that the caller can read; absent if it can read all groups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
+    /// The prefixes of the groups that the caller's role applies to; absent if it applies to all.
+    /// A member's token may read more groups than it can change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub role_groups: Vec<String>,
 }

@@ -1,11 +1,14 @@
 //! Requests and responses for the named keys of a group, and for routes.
 
-use crate::{OwnerState, StallView, Suspension};
+use crate::{
+    OwnerState, StallView, Suspension,
+    limited::{list, list_or_null},
+};
 use serde::{
     Deserialize, Deserializer, Serialize,
-    de::{self, MapAccess, SeqAccess, Visitor, value::MapAccessDeserializer},
+    de::{self, MapAccess, Visitor, value::MapAccessDeserializer},
 };
-use std::{fmt, marker::PhantomData};
+use std::fmt;
 
 /// The topic whose partitions are the keys of a group. No other topic can have this name.
 pub const KEYS_TOPIC: &str = "@keys";
@@ -18,17 +21,17 @@ pub const KEYS_MAX: usize = 100_000;
 #[serde(deny_unknown_fields)]
 pub struct KeysPatch {
     /// Keys to add. For an existing key, only the given fields change.
-    #[serde(default, deserialize_with = "limited_or_null")]
+    #[serde(default, deserialize_with = "list_or_null")]
     pub add: Vec<NewKey>,
     /// Keys to remove. They can be restored for a day. Unknown keys are ignored.
-    #[serde(default, deserialize_with = "limited_or_null")]
+    #[serde(default, deserialize_with = "list_or_null")]
     pub remove: Vec<String>,
     /// Keys to take from their owners until they are resumed, at most 1,000. They keep their
     /// offsets and weights. An unknown key fails the request with UNKNOWN_KEY.
-    #[serde(default, deserialize_with = "limited_or_null", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "list_or_null", skip_serializing_if = "Vec::is_empty")]
     pub suspend: Vec<String>,
     /// Keys to assign again. An unknown key fails the request with UNKNOWN_KEY.
-    #[serde(default, deserialize_with = "limited_or_null", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "list_or_null", skip_serializing_if = "Vec::is_empty")]
     pub resume: Vec<String>,
     /// Why the keys in `suspend` are suspended, in at most 249 bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -117,7 +120,7 @@ impl<'de> Deserialize<'de> for ListedKey {
 pub struct KeysRequest {
     /// All keys of the group. Existing keys keep their owners and offsets, and whatever their
     /// items leave out.
-    #[serde(deserialize_with = "limited")]
+    #[serde(deserialize_with = "list")]
     pub keys: Vec<ListedKey>,
 }
 
@@ -285,10 +288,21 @@ pub struct FoundKey {
 pub struct KeysQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
     /// The `next` of the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u32>,
+}
+
+/// Query of `GET /v1/groups/{group}/removed-keys`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RemovedKeysQuery {
+    pub prefix: Option<String>,
+    pub page: Option<String>,
     pub limit: Option<u32>,
 }
 
@@ -430,35 +444,4 @@ pub struct Route {
     /// True while the key is suspended; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
-}
-
-/// Stops at the limit, because a large body of short names would take many times its size.
-fn limited<'de, D: Deserializer<'de>, T: Deserialize<'de>>(d: D) -> Result<Vec<T>, D::Error> {
-    struct Items<T>(PhantomData<T>);
-    impl<'de, T: Deserialize<'de>> Visitor<'de> for Items<T> {
-        type Value = Vec<T>;
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a sequence")
-        }
-        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<T>, A::Error> {
-            let mut all = Vec::new();
-            while let Some(item) = items.next_element()? {
-                if all.len() == KEYS_MAX {
-                    return Err(de::Error::custom(format!("at most {KEYS_MAX} keys are allowed")));
-                }
-                all.push(item);
-            }
-            Ok(all)
-        }
-    }
-    d.deserialize_seq(Items(PhantomData))
-}
-
-fn limited_or_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    d: D,
-) -> Result<Vec<T>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(transparent, bound = "T: Deserialize<'de>")]
-    struct Limited<T>(#[serde(deserialize_with = "limited")] Vec<T>);
-    Ok(Option::<Limited<T>>::deserialize(d)?.map(|list| list.0).unwrap_or_default())
 }

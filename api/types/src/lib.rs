@@ -15,6 +15,7 @@ pub mod health;
 mod history;
 pub mod keys;
 pub mod lag;
+mod limited;
 pub mod load;
 pub mod maintenance;
 pub mod member;

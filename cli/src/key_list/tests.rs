@@ -209,3 +209,16 @@ fn doubtful_details_are_refused_with_their_line() {
         assert!(error.contains(problem), "{error}");
     }
 }
+
+#[test]
+fn markup_is_found_once_for_each_beginning_and_only_in_plain_lines() {
+    let starts = |text: &str, option| {
+        let list = read(text.as_bytes(), option).unwrap();
+        list.find_markup().iter().map(|(start, _)| start.to_string()).collect::<Vec<_>>()
+    };
+    let text = "acme\n<<<<<<< HEAD\n# owner\n#cato\n  // old\n- bolt\n<html>\n";
+    assert_eq!(starts(text, ""), ["<<<<<<<", "#", "  //", "- ", "<html"]);
+    assert!(starts("Store #12\n-1\n/var/a\n*.example\n<a@example>\nC#\n", "").is_empty());
+    assert!(starts(r##"["#general"]"##, "").is_empty());
+    assert!(starts("name\n#general\n", "name").is_empty());
+}

@@ -4,7 +4,7 @@ use crate::{
     api::{Api, Exit, Failure},
     group_list::path,
     key_details, load,
-    output::{duration, time},
+    output::{duration, shorten, time},
     report::done,
     stalls,
     text::{printable, suggest},
@@ -17,6 +17,8 @@ use serde::Serialize;
 
 /// The number of history records in the text.
 const SHOWN_MAX: usize = 20;
+/// The characters of a line. The longest metadata fits, unless it needs escapes.
+const LINE_MAX: usize = 4_200;
 
 #[derive(Serialize)]
 struct Description<'a> {
@@ -42,7 +44,7 @@ pub fn run(api: &Api, group: &str, name: &str) -> Result<Exit, Failure> {
         ));
         return Err(Failure { exit: Exit::NotFound, ..Failure::new(message) });
     };
-    let g: GroupView = api.get(&path(group, ""))?;
+    let g: GroupView = key_details::read_about(api, &path(group, ""), Some(name))?;
     let is_this = |key: &Option<String>| key.as_deref() == Some(name);
     let mut history: HistoryResponse =
         api.get_slowly(&path(group, &format!("/history?key={}", escape(name))))?;
@@ -70,10 +72,9 @@ pub fn run(api: &Api, group: &str, name: &str) -> Result<Exit, Failure> {
         history,
     };
     let lines = [description.list_facts(), description.list_history(), description.advise()];
-    let lines = lines
-        .iter()
-        .filter(|part| !part.is_empty())
-        .map(|part| part.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n"));
+    let lines = lines.iter().filter(|part| !part.is_empty()).map(|part| {
+        part.iter().map(|line| shorten(printable(line), LINE_MAX)).collect::<Vec<_>>().join("\n")
+    });
     done(api, &description, &lines.collect::<Vec<_>>().join("\n\n"))
 }
 

@@ -39,6 +39,15 @@ pub fn read(
         Failure::new(format!("{source}, {}. Nothing was changed", printable(&problem)))
     };
     let list = key_list::parse(&bytes, options).map_err(refuse)?;
+    if options.format.is_none() {
+        for (start, problem) in list.find_markup() {
+            match key_details::first_with_prefix(api, group, start) {
+                Ok(Some(_)) => {}
+                Err(e) if e.exit != Exit::NotFound => return Err(e),
+                _ => return Err(refuse(problem)),
+            }
+        }
+    }
     if options.format != Some(Format::Lines) && list.may_replace_keys() {
         let keys = match key_details::read_all(api, group, None) {
             Err(e) if e.exit == Exit::NotFound => Vec::new(),

@@ -3,15 +3,12 @@
 use crate::{
     api::{Api, Exit, Failure},
     group_list::path,
-    output::{count, print_error, table, time},
+    output::{count, join_first, print_error, table, time},
     report::done,
     text::{printable, suggest},
 };
 use baton_api_types::{KeysChangeDetails, RemovedKey, RemovedKeys};
 use baton_client::http::escape;
-
-/// The number of keys in a sentence.
-const SHOWN_MAX: usize = 20;
 
 pub fn list(api: &Api, group: &str, prefix: Option<&str>) -> Result<Exit, Failure> {
     let query = prefix.map(|p| format!("prefix={}&", escape(p))).unwrap_or_default();
@@ -34,10 +31,9 @@ pub fn describe(all: &RemovedKeys) -> String {
         let suspended = if k.suspended { ", suspended" } else { "" };
         format!("{} ({offset}, weight {}{suspended})", printable(&k.key), k.weight)
     };
-    let mut shown: Vec<String> = all.keys.iter().take(SHOWN_MAX).map(describe).collect();
-    let more = (all.count as usize).saturating_sub(shown.len());
-    shown.extend((more > 0).then(|| format!("and {more} more")));
-    format!("{}: {}", count(all.count as usize, "key"), shown.join(", "))
+    let total = all.count as usize;
+    let shown = join_first(all.keys.iter().map(|key| (describe(key), 1)), ", ", total);
+    format!("{}: {shown}", count(total, "key"))
 }
 
 /// Says what a change has discarded, and how to undo a removal.

@@ -25,9 +25,8 @@ impl<'a> Delay<'a> {
         for (topic, numbers) in &self.partitions {
             numbers.iter().for_each(|(n, key)| add_partition(&mut all, topic, *n, *key));
         }
-        let each: Vec<String> = all.iter().map(partition_names).collect();
         let noun = partition_noun(self.partitions.keys().copied());
-        format!("{} ({})", count(total, noun), each.join("; "))
+        format!("{} ({})", count(total, noun), partition_names(&all))
     }
 
     /// For example `3 partitions (orders 0-2) are stalled`.

@@ -104,7 +104,8 @@ pub enum GroupError {
     )]
     ClassicGroup { group: GroupId, consequence: String },
     #[error(
-        "rebalancing of the group is paused for {remaining_ms} ms more: resume it first, or wait"
+        "rebalancing of the group is paused for up to {} min more: resume it first, or wait",
+        remaining_ms.div_ceil(60_000)
     )]
     RebalancingPaused { remaining_ms: u64 },
     #[error(

@@ -13,6 +13,9 @@ pub enum KeysCommand {
         prefix: String,
         first: KeyName,
         limit: u32,
+        /// Baton 0.8 ignores it.
+        #[serde(default, skip_serializing_if = "Listing::is_all")]
+        listing: Listing,
     },
     /// A commit whose offsets belong to these keys, in order. Their partitions are ignored.
     Commit {
@@ -34,6 +37,22 @@ pub enum KeysCommand {
     },
     /// Deletes an empty group with its keys, unless some are held.
     DeleteGroup,
+}
+
+/// What [`KeysCommand::List`] returns.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq)]
+pub enum Listing {
+    #[default]
+    All,
+    Suspended,
+    /// The group's description, with the key `first` and only a few others.
+    Description,
+}
+
+impl Listing {
+    fn is_all(&self) -> bool {
+        *self == Listing::All
+    }
 }
 
 /// A change of the keys. It applies as a whole or not at all, and creates the group if necessary.

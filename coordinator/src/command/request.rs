@@ -1,8 +1,13 @@
 //! Requests to a shard.
 
 use super::{
-    classic::ClassicCommand, health::StallReport, keys::KeysCommand, offsets::*, plan::PlanChanges,
-    streams::StreamsHeartbeat, wire::StreamsPart,
+    classic::ClassicCommand,
+    health::StallReport,
+    keys::{KeysCommand, Listing},
+    offsets::*,
+    plan::PlanChanges,
+    streams::StreamsHeartbeat,
+    wire::StreamsPart,
 };
 use crate::types::{
     change_tickets::{ChangeTicket, TicketOrder},
@@ -173,6 +178,16 @@ impl Command {
             Command::ConsumerGroupHeartbeat(h) => **h = h.without_changes(),
             Command::StreamsHeartbeat(h) => **h = h.without_changes(),
             _ => {}
+        }
+    }
+
+    /// The key to which a description of the group is limited. None for other commands.
+    pub fn described_key(&self) -> Option<&KeyName> {
+        match self {
+            Command::Keys(KeysCommand::List { first, listing: Listing::Description, .. }) => {
+                Some(first)
+            }
+            _ => None,
         }
     }
 

@@ -258,6 +258,9 @@ pub struct GroupView {
     /// The names of the keys by number, including removed keys that still have an owner.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<i32, KeyName>,
+    /// The number of keys that the description of one key leaves out.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub omitted_keys: u64,
     /// The number of partitions that no member has room for.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub unplaced: u64,

@@ -3,6 +3,7 @@
 mod health;
 mod load;
 mod overview;
+mod shown;
 mod silence;
 mod view;
 

@@ -25,6 +25,17 @@ pub fn change(
     group: &GroupId,
     change: &KeysChange,
 ) -> Result<Response, GroupError> {
+    if !change.dry_run {
+        return apply(draft, group, change);
+    }
+    let mut trial = draft.fork();
+    let response = apply(&mut trial, group, change)?;
+    trial.growth.check_request(trial.group(), &trial.context.room)?;
+    Ok(response)
+}
+
+/// A dry run that needs `force` is not refused, so that it can show what would change.
+fn apply(draft: &mut Draft, group: &GroupId, change: &KeysChange) -> Result<Response, GroupError> {
     require_current_metadata(draft)?;
     if !change.values.is_empty() || !change.pools.is_empty() {
         require_values_and_pools(draft)?;
@@ -44,10 +55,7 @@ pub fn change(
     if view.added.count > 0 && draft.group().is_some_and(Group::has_kafka_members) {
         return invalid("group", "it has Kafka members, which cannot have keys: use another group");
     }
-    if change.dry_run {
-        return Ok(Response::KeysChanged(view));
-    }
-    if let Some(reason) = view.needs_force {
+    if let Some(reason) = view.needs_force.take_if(|_| !change.dry_run) {
         return Err(GroupError::ForceRequired { reason });
     }
     let sender = draft.context.principal.unwrap_or("a client");
@@ -253,9 +261,18 @@ pub fn list(
     prefix: &str,
     first: &KeyName,
     limit: u32,
+    listing: Listing,
 ) -> Response {
     let first = first.clone().max(prefix.into());
-    let keys = group.keys.iter().flat_map(|table| table.live_from(&first));
+    let Some(table) = group.keys.as_deref() else { return Response::Keys(Vec::new()) };
+    let keys: Box<dyn Iterator<Item = (i32, &Key)>> = if listing == Listing::Suspended {
+        let suspended = table.suspended.keys().filter_map(|n| Some((*n, table.live(*n)?)));
+        let mut keys: Vec<_> = suspended.filter(|(_, key)| key.name >= first).collect();
+        keys.sort_unstable_by_key(|(_, key)| &key.name);
+        Box::new(keys.into_iter())
+    } else {
+        Box::new(table.live_from(&first))
+    };
     let keys = keys.take_while(|(_, key)| key.name.as_str().starts_with(prefix));
     let view = |(number, key): (i32, &Key)| {
         let p = key_partition(number);
@@ -274,7 +291,7 @@ pub fn list(
                 .and_then(|h| h.stall(group, &p))
                 .map(|x| x.view(&p, context.now_ms)),
             suspended: group.suspension(&p).cloned(),
-            value: group.keys.as_ref().and_then(|table| table.value(number)).cloned(),
+            value: table.value(number).cloned(),
             pool: Some(group.pool_of(&p)).filter(|pool| !pool.is_default()).cloned(),
         }
     };

@@ -63,6 +63,7 @@ pub enum Task {
         group: Arc<Group>,
         default_assignor: String,
         times: Box<LeaderTimes>,
+        key: Option<KeyName>,
         image: Arc<Metadata>,
     },
     /// Lists the offsets of a large group, or those of one topic.
@@ -167,8 +168,8 @@ impl Job {
                     .collect();
                 Ok(JobOutput::Topics { revision: image.revision, topics })
             }
-            Task::Describe { group: g, default_assignor, times, image } => {
-                let view = group_view(&group, &g, &default_assignor, &times, &image);
+            Task::Describe { group: g, default_assignor, times, key, image } => {
+                let view = group_view(&group, &g, &default_assignor, &times, &image, key.as_ref());
                 Ok(JobOutput::Response(Ok(Response::Group(Box::new(view)))))
             }
             Task::Offsets { group, topic } => {

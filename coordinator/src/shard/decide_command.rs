@@ -180,6 +180,7 @@ fn respond_in_job(
     let CommandSource::Request(command) = &queued.source else { return None };
     let (ticket, state) = (queued.ticket?, view.state);
     let group = state.groups.get(&queued.group)?;
+    let key = command.described_key();
     let is_long = match command {
         Command::Describe => group.size() >= view.limits.offload_from,
         Command::FetchOffsets { partition: None, .. } => {
@@ -187,7 +188,7 @@ fn respond_in_job(
                 && !decide::has_external_offsets(view.limits, group)
         }
         Command::Plan(_) | Command::Load { .. } => true,
-        _ => false,
+        _ => key.is_some() && group.size() >= view.limits.offload_from,
     };
     if !is_long {
         return None;
@@ -217,7 +218,7 @@ fn respond_in_job(
         Command::FetchOffsets { topic, .. } => {
             Task::Offsets { group: group.clone(), topic: topic.clone() }
         }
-        _ => view.description(&queued.group, group, builder.now),
+        _ => view.description(&queued.group, group, key.cloned(), builder.now),
     };
     view.respond_in_job(ticket, &queued.group, task);
     Some(true)

@@ -331,7 +331,13 @@ impl LeaderView<'_> {
         }
     }
     /// The description of a large group, as a job.
-    pub(super) fn description(&self, id: &GroupId, group: &Arc<Group>, now: Now) -> Task {
+    pub(super) fn description(
+        &self,
+        id: &GroupId,
+        group: &Arc<Group>,
+        key: Option<KeyName>,
+        now: Now,
+    ) -> Task {
         let leader = &*self.leader;
         let times = LeaderTimes::of(
             group,
@@ -344,6 +350,7 @@ impl LeaderView<'_> {
             group: group.clone(),
             default_assignor: self.limits.default_assignor().into(),
             times: Box::new(times),
+            key,
             image: self.metadata.clone(),
         }
     }

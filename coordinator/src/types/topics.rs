@@ -442,16 +442,22 @@ const ZONES_MAX: usize = 16;
 /// Maximum weight of one partition.
 pub const WEIGHT_MAX: u32 = 1_000_000;
 impl Layout {
+    /// Refuses lists that are longer than the topic.
+    pub fn check_lengths(zones: usize, weights: usize, partitions: i32) -> Result<(), MetaError> {
+        for (field, given) in [("zones", zones), ("weights", weights)] {
+            if given > usize::try_from(partitions).unwrap_or(0) {
+                let detail = format!("got {given} entries for {partitions} partitions");
+                return Err(MetaError::Invalid { field: field.into(), detail });
+            }
+        }
+        Ok(())
+    }
+
     /// Checks all limits for a topic with this number of partitions.
     fn check(&self, partitions: i32) -> Result<(), MetaError> {
         let invalid =
             |field: &str, detail: String| Err(MetaError::Invalid { field: field.into(), detail });
-        let most = usize::try_from(partitions).unwrap_or(0);
-        for (field, given) in [("zones", self.zones.len()), ("weights", self.weights.len())] {
-            if given > most {
-                return invalid(field, format!("got {given} entries for {partitions} partitions"));
-            }
-        }
+        Self::check_lengths(self.zones.len(), self.weights.len(), partitions)?;
         if let Some((p, zones)) = self.zones.iter().enumerate().find(|(_, z)| {
             z.len() > ZONES_MAX || z.iter().any(|n| n.is_empty() || n.len() > NAME_MAX)
         }) {

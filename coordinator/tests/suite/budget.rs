@@ -328,3 +328,15 @@ fn refusals_and_withheld_partitions_never_cause_a_second_owner() {
     }
     assert!(refused > 0 && withholdings > 0, "{refused} refusals, {withholdings} withholdings");
 }
+
+#[test]
+fn a_dry_run_is_refused_if_the_keys_would_not_fit() {
+    let mut w = limited(&[], Limits::default());
+    let mut preview = |count: usize| {
+        let add = (0..count).map(|n| (format!("key-{n}").into(), None)).collect();
+        keys::send(&mut w, KeysChange { add, dry_run: true, ..KeysChange::default() })
+    };
+    assert_eq!(preview(10).unwrap().added.count, 10);
+    assert!(preview(10_000).unwrap_err().is_over_budget());
+    assert!(w.log.is_empty());
+}

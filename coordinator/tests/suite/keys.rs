@@ -283,3 +283,38 @@ fn suspending_and_resuming_a_key_change_its_route() {
         assert_eq!(routes, [(Some("acme".into()), is_suspended)]);
     }
 }
+
+fn list(harness: &mut ShardHarness, first: &str, listing: Listing) -> Response {
+    let list = KeysCommand::List { prefix: String::new(), first: first.into(), limit: 2, listing };
+    harness.request(Command::Keys(list)).unwrap()
+}
+
+#[test]
+fn suspended_keys_are_listed_by_name_without_the_others() {
+    let (mut h, _) = start(&["b", "d", "e"]);
+    send(&mut h, change(&["a", "c"], &[])).unwrap();
+    let suspend = ["a", "c", "d", "e"].map(KeyName::from).into();
+    send(&mut h, KeysChange { suspend, ..KeysChange::default() }).unwrap();
+    let Response::Keys(keys) = list(&mut h, "b", Listing::Suspended) else { panic!() };
+    assert_eq!(Vec::from_iter(keys.iter().map(|k| k.key.as_str())), ["c", "d"]);
+}
+
+#[test]
+fn the_description_of_one_key_has_one_example_of_each_delay() {
+    for limits in [Limits::default(), offload_all()] {
+        let mut h = ShardHarness::with_limits(&[], limits);
+        let mut a = HttpMember::new("a", &[KEYS_TOPIC]);
+        send(&mut h, change(&["acme", "bolt", "cato", "dora"], &[])).unwrap();
+        h.join(&mut a);
+        h.settle(&mut [&mut a]);
+        send(&mut h, change(&[], &["cato", "dora"])).unwrap();
+        h.advance(200);
+        h.heartbeat(a.heartbeat_request()).unwrap();
+        let Response::Group(view) = list(&mut h, "bolt", Listing::Description) else { panic!() };
+        assert_eq!(Vec::from_iter(view.keys.values().map(KeyName::as_str)), ["bolt", "cato"]);
+        assert_eq!((view.omitted_keys, view.partitions.len()), (2, 2));
+        assert_eq!(Vec::from_iter(&view.members[0].target), [&partition(&h, "bolt")]);
+        let stuck = view.stuck_because.iter().map(|s| &s.partition);
+        assert_eq!(Vec::from_iter(stuck), [&partition(&h, "cato")]);
+    }
+}

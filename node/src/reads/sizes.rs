@@ -11,7 +11,7 @@ use crate::{
     state::inner::Inner,
 };
 use baton_coordinator::{
-    command::{Command, KeysCommand},
+    command::{Command, KeysCommand, Listing},
     decide::{OverviewTimes, group_overview},
     footprint,
     routes::Selection,
@@ -75,6 +75,9 @@ impl Inner {
                     of(&request.group, GroupRead::Offsets)
                 }
                 Command::History { .. } => of(&request.group, GroupRead::History),
+                Command::Keys(KeysCommand::List { listing: Listing::Description, .. }) => {
+                    of(&request.group, GroupRead::Partitions)
+                }
                 Command::Keys(KeysCommand::List { limit, .. }) => {
                     of(&request.group, GroupRead::Partitions).min(*limit as usize * KEY_ITEM_BYTES)
                 }

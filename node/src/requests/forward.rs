@@ -59,8 +59,8 @@ pub async fn exchange(
         raft.call_on(delivery, to, body, timeout).await
     };
     let bytes = sent.map_err(|e| match e {
-        PeerError::NotSent(_) => {
-            PeerCallError::NotExecuted(format!("node {to} is unreachable: {e}"))
+        PeerError::NotSent(reason) => {
+            PeerCallError::NotExecuted(format!("node {to} is unreachable: {reason}"))
         }
         PeerError::OutcomeUnknown(_) => PeerCallError::OutcomeUnknown(format!("node {to}: {e}")),
     })?;

@@ -13,6 +13,7 @@ mod suspend;
 mod teams;
 mod text;
 mod values;
+mod views;
 mod walkthrough;
 
 use baton_client::{

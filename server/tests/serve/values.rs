@@ -18,7 +18,8 @@ fn a_list_sets_values_pools_and_weights_which_survive_a_removal_and_a_restore() 
     fs::write(old.path("list"), csv).unwrap();
     let set = "keys set g list --column name --value-column url --pool-column region \
                --weight-column size";
-    expect(&format!("{set} --dry-run"), true, "would change the pool of 1 key: acme");
+    expect(&format!("{set} --dry-run"), false, "would change the pool of 1 key: acme");
+    expect(&format!("{set} --dry-run --force"), true, "would change the pool of 1 key: acme");
     expect(set, false, "--force");
     expect(&format!("{set} --force"), true, "changed the value of 2 keys: acme, bolt");
     expect(set, true, "no change");

@@ -16,7 +16,7 @@ pub const MODULES: &[(&str, &[&str], Layers)] = &[
     (
         "coordinator",
         &["decide", "describe"],
-        &[&["health", "load", "silence"], &["overview"], &["view"]],
+        &[&["health", "load", "silence"], &["overview"], &["shown"], &["view"]],
     ),
     ("coordinator", &["shard"], SHARD_LAYERS),
     ("raft", &[], RAFT_LAYERS),

@@ -3,6 +3,7 @@
 use super::{
     health::{group_stalls, health_view},
     overview::{OverviewTimes, blocked_partitions, group_overview},
+    shown::Shown,
     silence::{Silence, group_silence, partitions_in_use, silent_members},
 };
 use crate::{
@@ -125,7 +126,12 @@ fn joined_at_ms(member: &Member, times: &LeaderTimes, image: &Metadata) -> u64 {
     if is_restored || is_future { 0 } else { revision / 1_000 }
 }
 
-fn preparations(group: &Group, member: &Member, times: &LeaderTimes) -> Vec<PreparationView> {
+fn preparations(
+    group: &Group,
+    member: &Member,
+    times: &LeaderTimes,
+    shown: &Shown,
+) -> Vec<PreparationView> {
     let view = |(p, x, is_standby): (&Partition, &Preparation, bool)| PreparationView {
         partition: p.clone(),
         is_standby,
@@ -136,12 +142,21 @@ fn preparations(group: &Group, member: &Member, times: &LeaderTimes) -> Vec<Prep
         },
     };
     // A member does not prepare what it works on.
-    let is_shown =
-        |p: &Partition| group.preparation(member, p).is_some() && !member.assigned.contains_key(p);
+    let is_shown = |p: &Partition| {
+        shown.contains(p)
+            && group.preparation(member, p).is_some()
+            && !member.assigned.contains_key(p)
+    };
     member.upcoming.iter().filter(|(p, ..)| is_shown(p)).map(view).collect()
 }
 
-fn details(group: &Group, member: &Member, times: &LeaderTimes, image: &Metadata) -> MemberDetails {
+fn details(
+    group: &Group,
+    member: &Member,
+    times: &LeaderTimes,
+    image: &Metadata,
+    shown: &Shown,
+) -> MemberDetails {
     MemberDetails {
         client: member.client.clone(),
         rack: member.rack.clone(),
@@ -152,54 +167,53 @@ fn details(group: &Group, member: &Member, times: &LeaderTimes, image: &Metadata
         standby: member.as_streams().map(|s| s.standby.clone()).unwrap_or_default(),
         profile: member.profile.clone(),
         hands_over: member.hands_over(),
-        upcoming: preparations(group, member, times),
+        upcoming: preparations(group, member, times, shown),
     }
 }
 
-/// The description of a group for operators.
+/// The description of a group for operators. With `key`, it omits most other partitions.
 pub fn group_view(
     group: &GroupId,
     stored_group: &Group,
     default_assignor: &str,
     times: &LeaderTimes,
     image: &Metadata,
+    key: Option<&KeyName>,
 ) -> GroupView {
+    let health = health(stored_group, times, image);
+    let around = key.map(|key| Shown::around(stored_group, key, times.silent.keys(), &health));
+    let shown = around.as_ref().unwrap_or(Shown::ALL);
     let members = stored_group.members.iter().map(|(id, m)| MemberView {
         member: id.clone(),
         instance_id: m.instance_id.clone(),
         incarnation: m.incarnation,
         member_epoch: m.epoch,
         member_state: member_state(m),
-        assigned: m.assigned.keys().cloned().collect(),
-        pending_revocation: m.pending.keys().cloned().collect(),
-        target: target_of(stored_group, id).cloned().collect(),
+        assigned: shown.select(m.assigned.keys()),
+        pending_revocation: shown.select(m.pending.keys()),
+        target: target_of(stored_group, id, shown).cloned().collect(),
         session_remaining_ms: times.session_remaining(id),
         subscribed: m.subscribed.clone(),
         regex: m.regex.clone(),
-        details: details(stored_group, m, times, image),
+        details: details(stored_group, m, times, image, shown),
         draining: m.draining,
     });
     let classic_members =
         stored_group.as_classic().into_iter().flat_map(|classic| &classic.members);
-    let holds = stored_group.holds.iter().map(|(p, h)| HoldView {
-        partition: p.clone(),
-        member: h.member.clone(),
-        remaining_ms: times.hold_remaining(&h.member, h.incarnation),
-        incarnation: Some(h.incarnation),
-    });
-    let (mut partitions, assignor) = match stored_group.kind() {
-        GroupKind::Consumer => (
-            free_partitions(stored_group, &stored_group.topics),
-            stored_group.assignor(default_assignor),
-        ),
-        GroupKind::Classic(c) => (classic_partitions(stored_group, c, image), default_assignor),
-        GroupKind::Streams(_) => (free_partitions(stored_group, &stored_group.topics), ASSIGNOR),
+    let holds =
+        stored_group.holds.iter().filter(|(p, _)| shown.contains(p)).map(|(p, h)| HoldView {
+            partition: p.clone(),
+            member: h.member.clone(),
+            remaining_ms: times.hold_remaining(&h.member, h.incarnation),
+            incarnation: Some(h.incarnation),
+        });
+    let assignor = match stored_group.kind() {
+        GroupKind::Consumer => stored_group.assignor(default_assignor),
+        GroupKind::Classic(_) => default_assignor,
+        GroupKind::Streams(_) => ASSIGNOR,
     };
-    for (p, o) in &stored_group.owners {
-        let (owner, token) = (Some(o.member.clone()), Some(o.token));
-        partitions
-            .insert(p.clone(), OwnerView { partition: p.clone(), owner, token, state: o.state });
-    }
+    let keys = shown.key_names(stored_group);
+    let all_keys = stored_group.keys.as_ref().map_or(0, |table| table.all().len());
     GroupView {
         group: group.clone(),
         state: state(stored_group, times),
@@ -207,9 +221,9 @@ pub fn group_view(
         target_epoch: stored_group.target_epoch,
         assignor: assignor.into(),
         members: members.collect(),
-        stuck_because: list_blockers(stored_group, times),
+        stuck_because: list_blockers(stored_group, times, shown),
         holds: holds.collect(),
-        partitions: partitions.into_values().collect(),
+        partitions: list_owners(stored_group, image, shown),
         quarantined: stored_group.quarantined.clone(),
         classic: stored_group.as_classic().cloned().map(Box::new),
         classic_sessions: classic_members
@@ -221,16 +235,25 @@ pub fn group_view(
             .collect(),
         paused_for_ms: stored_group.pause.map(|p| p.remaining_ms(times.now_ms)),
         is_streams: stored_group.is_streams(),
-        keys: key_names(stored_group),
+        omitted_keys: (all_keys - keys.len()) as u64,
+        keys,
         unplaced: stored_group.target_inputs.unplaced,
-        health: health(stored_group, times, image),
+        health,
         unserved_pools: stored_group.unserved_pools(),
     }
 }
 
-fn key_names(group: &Group) -> BTreeMap<i32, KeyName> {
-    let keys = group.keys.iter().flat_map(|table| table.all());
-    keys.map(|(number, key)| (*number, key.name.clone())).collect()
+fn list_owners(group: &Group, image: &Metadata, shown: &Shown) -> Vec<OwnerView> {
+    let mut partitions = match group.kind() {
+        GroupKind::Classic(c) => classic_partitions(group, c, image),
+        GroupKind::Consumer | GroupKind::Streams(_) => free_partitions(group, &group.topics, shown),
+    };
+    for (p, o) in group.owners.iter().filter(|(p, _)| shown.contains(p)) {
+        let (owner, token) = (Some(o.member.clone()), Some(o.token));
+        partitions
+            .insert(p.clone(), OwnerView { partition: p.clone(), owner, token, state: o.state });
+    }
+    partitions.into_values().collect()
 }
 
 /// A group does not count as stable while more moves are expected, because programs stop waiting
@@ -260,13 +283,17 @@ fn health(group: &Group, times: &LeaderTimes, image: &Metadata) -> HealthView {
 }
 
 /// The member's target, without the keys that were removed since it was computed.
-fn target_of<'a>(group: &'a Group, id: &MemberId) -> impl Iterator<Item = &'a Partition> + use<'a> {
+fn target_of<'a>(
+    group: &'a Group,
+    id: &MemberId,
+    shown: &'a Shown,
+) -> impl Iterator<Item = &'a Partition> + use<'a> {
     group
         .target
         .get(id)
         .into_iter()
         .flatten()
-        .filter(|p| !p.topic.is_keys() || group.is_assignable(p))
+        .filter(|p| shown.contains(p) && (!p.topic.is_keys() || group.is_assignable(p)))
 }
 
 /// A static member that has left for a while has nothing to give back (KAFKA-20641).
@@ -277,12 +304,13 @@ fn member_state(member: &Member) -> MemberState {
 fn free_partitions(
     group: &Group,
     topics: &BTreeMap<TopicName, TopicMetadata>,
+    shown: &Shown,
 ) -> BTreeMap<Partition, OwnerView> {
     let free = |p: Partition| {
         (p.clone(), OwnerView { partition: p, owner: None, token: None, state: OwnerState::Free })
     };
     let suspended = group.suspensions().map(|(number, _)| key_partition(number));
-    group.partitions_in(topics).chain(suspended).map(free).collect()
+    group.partitions_in(topics).chain(suspended).filter(|p| shown.contains(p)).map(free).collect()
 }
 
 /// The partitions of the topics that classic consumers subscribe to. One of the members assigns
@@ -293,7 +321,7 @@ fn classic_partitions(
     image: &Metadata,
 ) -> BTreeMap<Partition, OwnerView> {
     let Some(topics) = classic_subscriptions(classic) else { return BTreeMap::new() };
-    let mut partitions = free_partitions(group, &topic_metadata(image, &topics));
+    let mut partitions = free_partitions(group, &topic_metadata(image, &topics), Shown::ALL);
     for (id, m) in &classic.members {
         let assignment = ConsumerProtocolAssignment::decode(&m.assignment.0).unwrap_or_default();
         for partition in assignment.partitions {
@@ -324,9 +352,9 @@ fn group_subscription(group: &Group) -> BTreeSet<TopicName> {
 
 /// The partitions that stand still or keep members from reaching their targets, with the members that
 /// still own or hold them. During a pause also the free partitions of members that left.
-fn list_blockers(group: &Group, times: &LeaderTimes) -> Vec<StuckView> {
+fn list_blockers(group: &Group, times: &LeaderTimes, shown: &Shown) -> Vec<StuckView> {
     let mut all: BTreeMap<Partition, StuckView> = BTreeMap::new();
-    for (p, o) in blocked_partitions(group) {
+    for (p, o) in blocked_partitions(group).filter(|(p, _)| shown.contains(p)) {
         let at_most_ms = if o.state == OwnerState::Held {
             times.hold_remaining(&o.member, o.incarnation)
         } else {
@@ -343,7 +371,7 @@ fn list_blockers(group: &Group, times: &LeaderTimes) -> Vec<StuckView> {
     }
     let during_pause = if group.pause.is_some() { " after the pause" } else { "" };
     for (member, silent_ms) in &times.silent {
-        for p in partitions_in_use(group, member) {
+        for p in partitions_in_use(group, member).into_iter().filter(|p| shown.contains(p)) {
             let stuck = StuckView {
                 member: member.clone(),
                 partition: p.clone(),
@@ -357,19 +385,20 @@ fn list_blockers(group: &Group, times: &LeaderTimes) -> Vec<StuckView> {
             all.insert(p, stuck);
         }
     }
-    all.into_values().chain(free_places(group, times)).collect()
+    all.into_values().chain(free_places(group, times, shown)).collect()
 }
 
 /// The partitions that are free because rebalancing is paused.
 fn free_places<'a>(
     group: &'a Group,
     times: &'a LeaderTimes,
+    shown: &'a Shown,
 ) -> impl Iterator<Item = StuckView> + use<'a> {
     let left = group
         .target
         .iter()
         .filter(|(m, _)| group.pause.is_some() && !group.members.contains_key(m));
-    let free = left.flat_map(|(m, _)| target_of(group, m).map(move |p| (m, p)));
+    let free = left.flat_map(|(m, _)| target_of(group, m, shown).map(move |p| (m, p)));
     free.filter(|(_, p)| !group.owners.contains_key(p)).map(|(m, p)| StuckView {
         member: m.clone(),
         partition: p.clone(),
