@@ -25,9 +25,23 @@ export class ApiError extends Error {
     readonly status: number,
     readonly problem: Problem,
   ) {
-    const text = problem.detail ?? problem.title ?? `the node responded with status ${status}`;
-    super(`${text.charAt(0).toUpperCase()}${plain(text.slice(1))}.`);
+    const detail = problem.detail?.replace(/ \(os error \d+\)/g, '');
+    const text = detail ?? problem.title ?? `the node responded with status ${status}`;
+    // Other texts may begin with a name, which keeps its spelling.
+    const opening = /^(the|this|an?|no|group|topic|node|rebalancing) /;
+    super(`${plain(text).replace(opening, (word) => word[0]!.toUpperCase() + word.slice(1))}.`);
   }
+}
+
+export const describeFailure = (e: unknown) =>
+  e instanceof ApiError ? e.message : 'This node is not responding.';
+
+/** Browsers and curl resolve these parts of a path, even if they are percent-encoded. */
+const hasDotSegment = (path: string) => /^[^?]*\/\.\.?([/?]|$)/.test(path);
+
+function refuseToken(problem: Problem): never {
+  loginNeeded.value = token.value ? 'The node does not accept this token.' : '';
+  throw new ApiError(401, problem);
 }
 
 export function setToken(value: string | null) {
@@ -38,6 +52,12 @@ export function setToken(value: string | null) {
 
 /** Sends a request and returns the response. Fails with `ApiError` if the status is an error. */
 export async function send(path: string, init: RequestInit = {}): Promise<Response> {
+  if (hasDotSegment(path)) {
+    const detail = 'a browser cannot request the names “.” and “..”: use the `baton` command';
+    throw new ApiError(400, { detail } as Problem);
+  }
+  // A header cannot carry other characters.
+  if (/[^ -~]/.test(token.value ?? '')) refuseToken({} as Problem);
   const headers = new Headers(init.headers);
   if (token.value) headers.set('authorization', `Bearer ${token.value}`);
   const url = new URL(path, server.value);
@@ -46,9 +66,7 @@ export async function send(path: string, init: RequestInit = {}): Promise<Respon
   const response = await fetch(url, { ...init, headers, cache: 'no-store' });
   if (response.ok) return response;
   const problem: Problem = await response.json().catch(() => ({}));
-  if (response.status === 401) {
-    loginNeeded.value = token.value ? 'The node does not accept this token.' : '';
-  }
+  if (response.status === 401) refuseToken(problem);
   throw new ApiError(response.status, problem);
 }
 
@@ -169,13 +187,16 @@ export const mayChangeCluster = () => mayAdminister() && ownPrefixes().length ==
 export const mayChangeKeys = (group: string) =>
   mayAdminister() ||
   (principal.value?.role === 'member' &&
-    (ownPrefixes().length === 0 || ownPrefixes().some((prefix) => group.startsWith(prefix))));
+    (principal.value.role_groups?.some((prefix) => group.startsWith(prefix)) ?? true));
 
 /** The command that does the same in a terminal. */
 export function curl(path: string, method = 'GET', body?: unknown): string {
-  const url = new URL(path, server.value).href.replace(/'/g, '%27');
+  const url = (server.value + path).replace(/'/g, '%27');
   return [
+    // Unlike `--cacert`, the variable may be empty.
+    ...(url.startsWith('https:') ? ['CURL_CA_BUNDLE="$BATON_CA"'] : []),
     'curl',
+    ...(hasDotSegment(path) ? ['--path-as-is'] : []),
     ...(method === 'GET' ? [] : ['-X', method]),
     ...(token.value ? ['-H "Authorization: Bearer $BATON_TOKEN"'] : []),
     ...(body === undefined
@@ -184,6 +205,6 @@ export function curl(path: string, method = 'GET', body?: unknown): string {
           "-H 'content-type: application/json' -d",
           `'${JSON.stringify(body).replace(/'/g, "'\\''")}'`,
         ]),
-    /[?&;()]|%27/.test(url) ? `'${url}'` : url,
+    /^[\w.:/%-]+$/.test(url) ? url : `'${url}'`,
   ].join(' ');
 }

@@ -26,6 +26,10 @@ export const ago = (ms: number) =>
 /** Orders names as people do: `worker-2` before `worker-10`. */
 export const byName = new Intl.Collator('en', { numeric: true }).compare;
 
+/** How well a name matches a search: 2 if they are equal, 1 if only the case differs, or else 0. */
+export const matchRank = (name: string, text: string) =>
+  Number(name === text) + Number(name.toLowerCase() === text.toLowerCase());
+
 const clock = new Intl.DateTimeFormat('en-GB', { timeStyle: 'short' });
 const zone = new Intl.DateTimeFormat('en-GB', { timeStyle: 'long' });
 const day = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short' });

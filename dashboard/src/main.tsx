@@ -16,10 +16,11 @@ import {
   dataAge,
   detail,
   failure,
+  isClusterOld,
+  isOld,
   longPauseMs,
   lostNode,
   now,
-  otherNodes,
   route,
   start,
 } from './store.ts';
@@ -49,38 +50,27 @@ function Login({ reason }: { reason: string }) {
   );
 }
 
-/** What is wrong with the connection, and where to continue. */
+/** What is wrong with the connection, and how old the page's data is. */
 function Failure() {
-  if (!failure.value) {
-    return lostNode.value === null ? null : (
-      <div role="status" class="dim">
-        Node {lostNode.value} stopped responding. This page now uses node {cluster.value?.node_id}.
-      </div>
+  if (!isOld.value) {
+    const lost = cluster.value?.nodes.find((n) => n.node_id === lostNode.value && !n.alive);
+    return (
+      lost && (
+        <div role="status" class="dim">
+          Node {lost.node_id} stopped responding. This page now uses node {cluster.value?.node_id}.
+        </div>
+      )
     );
   }
-  const { text, unreachable } = failure.value;
   const age = dataAge();
   const isOlderThanSession = age !== undefined && age > (detail.value?.sessionMs ?? Infinity);
-  const others = otherNodes();
   return (
     <div role="alert" class="failure">
-      <strong>{text}</strong>{' '}
+      <strong>{failure.value?.text ?? 'Waiting for the node.'}</strong>{' '}
       {age !== undefined &&
         `This page shows the state as of ${duration(Math.max(1_000, age))} ago. `}
       {isOlderThanSession && 'The members may have lost their leases and stopped since then. '}
       Retrying.
-      {unreachable && others.length > 0 && (
-        <>
-          {' Continue on '}
-          {others.map((n, i) => (
-            <span key={n.id}>
-              {i > 0 && ' or '}
-              <a href={`${n.url}${location.hash}`}>node {n.id}</a>
-            </span>
-          ))}
-          .
-        </>
-      )}
     </div>
   );
 }
@@ -101,7 +91,9 @@ function Page() {
 function App() {
   if (loginNeeded.value !== null) return <Login reason={loginNeeded.value} />;
   const { page } = route.value;
-  const summary = cluster.value && clusterSummary(cluster.value);
+  const summary = isClusterOld.value
+    ? { healthy: false, text: 'State of the nodes unknown' }
+    : cluster.value && clusterSummary(cluster.value);
   // Read the clock, so that the times in messages advance.
   void now.value;
   return (
@@ -127,9 +119,9 @@ function App() {
             {summary.text}
           </a>
         )}
-        {token.value && principal.value && (
+        {token.value && (
           <span class="dim">
-            {principal.value.principal} ({principal.value.role}){' '}
+            {principal.value && `${principal.value.principal} (${principal.value.role}) `}
             <button onClick={() => (setToken(null), (loginNeeded.value = ''))}>Log out</button>
           </span>
         )}

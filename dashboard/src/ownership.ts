@@ -166,17 +166,28 @@ export function* pauses(lane: Lane, now: number): Generator<{ from: number; to: 
 /** A shorter pause is part of every handover. */
 const STALLED_MS = 1_000;
 
+/** A cause that comes this long after the start of an episode gets its own, with its own time. */
+const EPISODE_MS = 5_000;
+/** Kinds of records that raise no epoch in a stable group, so that no `stable` record follows. */
+const WITHOUT_EPOCH = new Set(['rejoined', 'paused', 'resumed']);
+
 /** A member announces its leave with the time that it may still need, which is rarely of interest. */
 const causeOf = (r: HistoryRecord) =>
   r.kind === 'leaving' ? `${r.member_id} is leaving` : r.cause;
+
+/** Why a segment began; undefined if no record explains it. */
+export function causeOfSegment(s: Segment, records: HistoryRecord[]): string | undefined {
+  const episodes = buildEpisodes(records, [], 0);
+  return episodes.find((e) => e.records.some((r) => r.at_ms === s.from))?.causes[0];
+}
 
 /** The rebalances and other changes in the records, the newest first. */
 export function buildEpisodes(records: HistoryRecord[], lanes: Lane[], now: number): Episode[] {
   const all: Episode[] = [];
   let current: Episode | null = null;
   for (const r of records) {
-    // A rejoin in a stable group raises no epoch, so no `stable` record follows its moves.
-    if (current?.done && r.kind !== 'moved') current = null;
+    const isOver = current?.done || r.at_ms - (current?.at ?? 0) > EPISODE_MS;
+    if (isOver && !COURSE.has(r.kind)) current = null;
     if (!current) {
       current = {
         at: r.at_ms,
@@ -189,7 +200,7 @@ export function buildEpisodes(records: HistoryRecord[], lanes: Lane[], now: numb
         pause: 0,
         stalled: 0,
         took: null,
-        done: r.kind === 'rejoined',
+        done: WITHOUT_EPOCH.has(r.kind),
       };
       all.push(current);
     }

@@ -1,7 +1,7 @@
 // Small parts that several pages share.
 import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { curl, ownPrefixes } from './api.ts';
+import { ApiError, curl, ownPrefixes } from './api.ts';
 import { cluster, groupLink, keyLink, route, topicLink } from './store.ts';
 
 /** Names the page and its cluster in the browser's tab. */
@@ -68,7 +68,7 @@ export function Command({ text }: { text: string }) {
   return (
     <div class="command">
       <code ref={line}>{text}</code>
-      <button onClick={copy} aria-label={`Copy: ${text}`}>
+      <button type="button" onClick={copy} aria-label={`Copy: ${text}`}>
         {copied ? 'Copied' : 'Copy'}
       </button>
     </div>
@@ -103,6 +103,13 @@ interface DialogProps {
   onClose: () => void;
 }
 
+/** A dialog refuses its own input with a `RangeError`. */
+function describeRefusal(e: unknown): string {
+  const unconfirmed = 'The change was not confirmed, and may not have been made.';
+  if (e instanceof ApiError) return e.status < 500 ? e.message : `${unconfirmed} ${e.message}`;
+  return e instanceof RangeError ? e.message : `${unconfirmed} The node is not responding.`;
+}
+
 /** Says what an action will do and asks before it starts. */
 export function Dialog({ title, children, confirm, action, onClose }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
@@ -118,11 +125,16 @@ export function Dialog({ title, children, confirm, action, onClose }: DialogProp
       await action?.();
       dialog.current?.close();
     } catch (e) {
-      setState({ busy: false, error: (e as Error).message });
+      setState({ busy: false, error: describeRefusal(e) });
     }
   };
   return (
-    <dialog ref={dialog} onClose={onClose} aria-labelledby="dialog-title">
+    <dialog
+      ref={dialog}
+      onClose={onClose}
+      onCancel={(event) => state.busy && event.preventDefault()}
+      aria-labelledby="dialog-title"
+    >
       <form onSubmit={run}>
         <h2 id="dialog-title">{title}</h2>
         {children}
@@ -132,7 +144,7 @@ export function Dialog({ title, children, confirm, action, onClose }: DialogProp
           </p>
         )}
         <div class="buttons">
-          <button type="button" onClick={() => dialog.current?.close()}>
+          <button type="button" disabled={state.busy} onClick={() => dialog.current?.close()}>
             {confirm ? 'Cancel' : 'Close'}
           </button>
           {confirm && (

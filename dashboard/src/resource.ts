@@ -1,6 +1,6 @@
 // Data that one part of a page reads by itself, so that its failure does not affect the rest.
 import { useEffect, useState } from 'preact/hooks';
-import { ApiError, get, server, token } from './api.ts';
+import { describeFailure, get, server, token } from './api.ts';
 import { pauseAfter, type Meter } from './pace.ts';
 
 export interface Resource<T> {
@@ -30,7 +30,7 @@ export function useResource<T>(
         ? null
         : await read(path, meter).then(
             (data) => ({ path, data, error: null }),
-            (e) => ({ path, data: null, error: describe(e) }),
+            (e) => ({ path, data: null, error: describeFailure(e) }),
           );
       if (isStopped) return;
       if (result) setState(result);
@@ -45,6 +45,3 @@ export function useResource<T>(
   const current = state?.path === path ? state : { data: null, error: null };
   return { data: current.data, error: current.error, reload: () => setRound((n) => n + 1) };
 }
-
-const describe = (e: unknown) =>
-  e instanceof ApiError ? e.message : 'This node is not responding.';

@@ -2,6 +2,7 @@
 import { batch, computed, effect, signal, untracked } from '@preact/signals';
 import {
   ApiError,
+  describeFailure,
   get,
   getAll,
   groupPath,
@@ -21,6 +22,7 @@ import type {
   GroupSummary,
   GroupView,
   HistoryResponse,
+  NodeView,
   Outage,
   OwnerView,
 } from './types.ts';
@@ -40,12 +42,16 @@ export interface GroupDetail extends Snapshot {
   outages: Outage[];
   /** The setting `consumer.assignor`. */
   chosenAssignor: string | undefined;
+  /** The value of `streamRun` when it was read. */
+  run: number;
 }
 
 const PROBE_MS = 2_000;
 const POLL_MS = 2_000;
 /** Some problems begin without an event, when a time has passed. */
 const RELOAD_MS = 10_000;
+/** A node that has not described the cluster for this long may be frozen. */
+const SILENT_MS = 3 * POLL_MS;
 /** Events within this time cause one request. */
 const COLLECT_MS = 150;
 /** As many records as a node keeps. */
@@ -92,18 +98,44 @@ function readRoute(): Route {
 
 const showsDetail = () => ['group', 'key'].includes(route.value.page);
 
+/** Which dialog is open. It closes with its page, its login and its group. */
+export function dialogSignal<T>() {
+  const open = signal<T | null>(null);
+  const hasDetail = computed(() => detail.value !== null);
+  effect(() => {
+    void [route.value, token.value, loginNeeded.value, hasDetail.value];
+    open.value = null;
+  });
+  return open;
+}
+
 /** In the node's time. */
 let groupsReadAt = 0;
-let clusterReadAt = 0;
-cluster.subscribe(() => (clusterReadAt = nodeTime()));
+const clusterReadAt = signal(0);
+/** The last known URL of each node. After a restart, a node knows only those of running peers. */
+let nodeUrls = new Map<number, string | undefined>();
+cluster.subscribe((c) => {
+  clusterReadAt.value = nodeTime();
+  const urlOf = (n: NodeView) =>
+    n.http ? `${location.protocol}//${n.http}/` : nodeUrls.get(n.node_id);
+  nodeUrls = new Map(c?.nodes.map((n) => [n.node_id, urlOf(n)]));
+});
 
-/** The time since the data on the current page was read; undefined if the page keeps none. */
+/** Whether the state of the cluster may have changed unnoticed. */
+export const isClusterOld = computed(
+  () =>
+    cluster.value !== null &&
+    (!!failure.value?.unreachable || now.value - clusterReadAt.value > SILENT_MS),
+);
+/** The same for the data on the current page. */
+export const isOld = computed(() => isClusterOld.value || failure.value !== null);
+
+/** The time since the data on the current page was read; undefined if there is none. */
 export function dataAge(): number | undefined {
   const { page } = route.value;
   if (showsDetail() && detail.value) return now.value - detail.value.readAt;
   if (page === 'groups' && groups.value) return now.value - groupsReadAt;
-  if (page === 'nodes' && cluster.value) return now.value - clusterReadAt;
-  return undefined;
+  return isClusterOld.value ? now.value - clusterReadAt.value : undefined;
 }
 
 export const groupLink = (group: string) => `#/groups/${encodeURIComponent(group)}`;
@@ -116,41 +148,44 @@ const withBegin = (g: GroupSummary): ListedGroup =>
   g.problem_since_ms ? { ...g, problemBegan: nodeTime() - g.problem_since_ms } : g;
 
 async function loadGroups(meter?: Meter) {
+  const reader = token.value;
   const all = await getAll<GroupSummary>('v1/groups', meter);
+  if (token.value !== reader) return;
   groupsReadAt = nodeTime();
   groups.value = new Map(all.map((g) => [g.group, withBegin(g)]));
 }
 
-async function loadDetail(group: string, meter?: Meter, before = detail.value): Promise<void> {
-  const since = before?.next ?? 0;
-  const [view, history] = await Promise.all([
+/** Grows whenever the group may have been replaced, so that its history is read from the start. */
+let streamRun = 0;
+
+async function loadDetail(group: string, meter?: Meter): Promise<void> {
+  const run = streamRun;
+  const before = detail.value?.run === run ? detail.value : null;
+  const [view, history, config] = await Promise.all([
     get<GroupView>(groupPath(group), meter),
-    get<HistoryResponse>(groupPath(group, `/history?since=${since}`), meter),
+    get<HistoryResponse>(groupPath(group, `/history?since=${before?.next ?? 0}`), meter),
+    get<GroupConfig>(groupPath(group, '/config')),
   ]);
   // Records were dropped since the last read.
-  if (before && history.truncated) return loadDetail(group, meter, null);
+  if (before && history.truncated && history.records.length > 0 && run === streamRun) {
+    streamRun++;
+    return loadDetail(group, meter);
+  }
   const changed = !before || history.records.length > 0 || view.state !== before.view.state;
   // Every change of an owner has a record, so that the owners are read only after a new one.
-  const [owners, config] = await Promise.all([
-    changed
-      ? get<{ partitions: OwnerView[] }>(groupPath(group, '/assignment'), meter).then(
-          (a) => a.partitions,
-        )
-      : before.owners,
-    before ??
-      get<GroupConfig>(groupPath(group, '/config')).then((c) => ({
-        sessionMs:
-          (view.streams && c['streams.session.timeout.ms']) ?? c['consumer.session.timeout.ms'],
-        chosenAssignor: c['consumer.assignor'],
-      })),
-  ]);
-  if (route.value.group !== group) return;
+  const owners = changed
+    ? (await get<{ partitions: OwnerView[] }>(groupPath(group, '/assignment'), meter)).partitions
+    : before.owners;
+  if (route.value.group !== group || run !== streamRun) return;
   const records = [...(before?.records ?? []), ...joinRecords(history.records)];
   detail.value = {
     view,
     owners,
-    sessionMs: config.sessionMs,
-    chosenAssignor: config.chosenAssignor,
+    run,
+    sessionMs:
+      (view.streams && config['streams.session.timeout.ms']) ??
+      config['consumer.session.timeout.ms'],
+    chosenAssignor: config['consumer.assignor'],
     next: history.next,
     outages: history.outages ?? [],
     readAt: nodeTime(),
@@ -159,47 +194,48 @@ async function loadDetail(group: string, meter?: Meter, before = detail.value): 
   };
 }
 
-/** Reads everything that the current page shows. */
-export const refresh = () => load();
+/** Reads the current page's data after a change. The next regular read reports any failure. */
+export const refresh = () => load().catch(() => {});
 
 async function load(meter?: Meter) {
   const { page, group } = route.value;
-  const loadCluster = get<ClusterView>('v1/cluster').then((c) => (cluster.value = c));
-  const rest = showsDetail()
-    ? loadDetail(group, meter)
-    : page === 'groups'
-      ? loadGroups(meter)
-      : null;
-  await Promise.all([loadCluster, rest]);
+  if (showsDetail()) await loadDetail(group, meter);
+  else if (page === 'groups') await loadGroups(meter);
 }
 
 function report(e: unknown) {
   const answered = e instanceof ApiError;
   if (answered && e.status === 401) return;
-  failure.value = {
-    text: answered ? e.message : 'This node is not responding.',
-    unreachable: !answered,
-  };
+  if (answered && e.problem.code === 'UNKNOWN_GROUP') detail.value = null;
+  failure.value = { text: describeFailure(e), unreachable: !answered };
 }
 
-/** The nodes that answered the current one lately. */
-export const otherNodes = () =>
-  (cluster.value?.nodes ?? [])
-    .filter((n) => n.alive && n.http && n.node_id !== cluster.value!.node_id)
-    .map((n) => ({ id: n.node_id, url: `${location.protocol}//${n.http}/` }));
+/** The first of these nodes that responds; null if none does. */
+function findRunning(urls: string[], mode: RequestMode): Promise<string | null> {
+  const probe = (url: string) =>
+    fetch(`${url}healthz`, { mode, signal: AbortSignal.timeout(PROBE_MS) }).then(() => url);
+  return Promise.any(urls.map(probe)).catch(() => null);
+}
 
-/** Reads from another node from now on, if one answers. */
-async function changeNode() {
-  const probe = async ({ url }: { url: string }) => {
-    await fetch(`${url}healthz`, { signal: AbortSignal.timeout(PROBE_MS) });
-    return url;
-  };
-  const url = await Promise.any(otherNodes().map(probe)).catch(() => null);
-  if (url === null) return;
-  batch(() => {
-    lostNode.value = cluster.value!.node_id;
-    server.value = url;
-  });
+/** Reads from another node from now on, if one responds and the current one does not. */
+async function changeNode(stop: AbortSignal) {
+  const lost = cluster.value?.node_id ?? null;
+  const others = [...nodeUrls].flatMap(([id, url]) => (id !== lost && url ? [url] : []));
+  const [own, readable, running] = await Promise.all([
+    findRunning([server.value], 'cors'),
+    findRunning(others, 'cors'),
+    findRunning(others, 'no-cors'),
+  ]);
+  if (own !== null || stop.aborted) return;
+  if (readable !== null) {
+    batch(() => {
+      lostNode.value = lost;
+      server.value = readable;
+    });
+  } else if (running !== null && !document.querySelector('dialog')) {
+    // A node that has not heard from this page's node since its start refuses the page.
+    location.assign(running + location.hash);
+  }
 }
 
 const sleep = (ms: number, stop: AbortSignal) =>
@@ -216,7 +252,31 @@ function applyEvent(name: string, data: unknown, changed: () => void) {
     if (summary.deleted) all.delete(summary.group);
     else all.set(summary.group, withBegin(summary));
     groups.value = all;
-  } else if (name === 'reset' || showsDetail()) changed();
+  } else if (name === 'reset' || showsDetail()) {
+    const isDeleted = name === 'group' && 'deleted' in (data as object);
+    if (isDeleted) detail.value = null;
+    if (isDeleted || name === 'reset') streamRun++;
+    changed();
+  }
+}
+
+/** Reads the cluster's state on every page, because a frozen node's stream just stays silent. */
+async function followCluster(stop: AbortSignal) {
+  while (!stop.aborted) {
+    try {
+      const view = await get<ClusterView>('v1/cluster');
+      if (stop.aborted) return;
+      cluster.value = view;
+      // The other pages have no further read that would end the failure.
+      if (!showsDetail() && route.value.page !== 'groups') failure.value = null;
+      if (!principal.value) await loadContext();
+    } catch (e) {
+      if (stop.aborted) return;
+      report(e);
+      if (!(e instanceof ApiError)) await changeNode(stop);
+    }
+    await sleep(POLL_MS, stop);
+  }
 }
 
 /** Keeps the data of one page up to date until it is stopped. */
@@ -225,18 +285,18 @@ async function follow(stop: AbortSignal) {
   let pauseMs = 0;
   let notBefore = 0;
   const update = async () => {
+    if (!showsDetail() && route.value.page !== 'groups') return;
     const meter = { bytes: 0 };
     notBefore = performance.now() + pauseMs;
     try {
       await load(meter);
+      if (stop.aborted) return;
       failure.value = null;
       pauseMs = pauseAfter(meter);
       notBefore = performance.now() + pauseMs;
-      if (!stop.aborted) longPauseMs.value = pauseMs > 2 * POLL_MS ? pauseMs : null;
+      longPauseMs.value = pauseMs > 2 * POLL_MS ? pauseMs : null;
     } catch (e) {
-      if (stop.aborted) return;
-      report(e);
-      if (failure.value?.unreachable) await changeNode();
+      if (!stop.aborted) report(e);
     }
   };
   const changed = async () => {
@@ -250,19 +310,28 @@ async function follow(stop: AbortSignal) {
   const stream = async () => {
     const { group } = route.value;
     const path = showsDetail() ? `v1/events?group=${encodeURIComponent(group)}` : 'v1/events';
+    let hasGap = false;
+    const onOpen = () => {
+      if (hasGap) streamRun++;
+      void changed();
+    };
     while (!stop.aborted) {
       const onEvent = (name: string, data: unknown) => applyEvent(name, data, changed);
       // Reading everything after each start leaves no gap.
-      await readEvents(path, stop, changed, onEvent).catch((e) => stop.aborted || report(e));
+      // The regular reads continue without a stream, and report any failure.
+      await readEvents(path, stop, onOpen, onEvent).catch(() => {});
+      hasGap = true;
       await sleep(POLL_MS, stop);
     }
   };
-  await Promise.all([update(), loadContext().catch((e) => stop.aborted || report(e))]);
+  streamRun++;
+  void followCluster(stop);
+  await update();
   void stream();
   // There are no events for heartbeats, which the page of a group shows.
   const pause = showsDetail() ? POLL_MS : RELOAD_MS;
   while (!stop.aborted) {
-    await sleep(pause, stop);
+    await sleep(failure.value ? POLL_MS : pause, stop);
     if (!stop.aborted && performance.now() >= notBefore) await update();
   }
 }
@@ -276,7 +345,8 @@ export function start() {
       route.value = readRoute();
       if (route.value.page === 'key') scrollTo(0, 0);
       if (detail.value?.view.group !== route.value.group) detail.value = null;
-      failure.value = null;
+      if (nodeTime() - groupsReadAt > 2 * RELOAD_MS) groups.value = null;
+      if (!isClusterOld.value) failure.value = null;
       longPauseMs.value = null;
     }),
   );
@@ -289,6 +359,7 @@ export function start() {
     const stop = new AbortController();
     // What it reads must not start it again.
     untracked(() => void follow(stop.signal));
+    now.value = nodeTime();
     const tick = setInterval(() => (now.value = nodeTime()), 1_000);
     return () => {
       stop.abort();

@@ -13,7 +13,7 @@ import {
   nameOf,
   nounOf,
 } from './format.ts';
-import { standsStill, type Lane } from './ownership.ts';
+import { causeOfSegment, standsStill, type Lane } from './ownership.ts';
 import { describePreparation, type Preparation } from './preparations.ts';
 import type { Segment } from './replay.ts';
 import type { GroupDetail } from './store.ts';
@@ -344,7 +344,14 @@ export function Timeline({ detail, lanes, now, label }: Props) {
     const length = duration(Math.min(s.to, now) - s.from);
     const since = s.from > 0 ? `${describeStart(lane, s)}, for ${length}` : '';
     const prepared = lane.preparations.filter((p) => p.from - near <= at && at <= p.to + near);
-    const lines = [where, describeSegment(s), since, ...prepared.map(describePreparation)];
+    const cause = causeOfSegment(s, detail.records);
+    const lines = [
+      where,
+      describeSegment(s),
+      since,
+      cause && `cause: ${cause}`,
+      ...prepared.map(describePreparation),
+    ];
     if (outages.some((o) => o.from_ms <= at && at <= (o.until_ms ?? now)))
       lines.push('no quorum: the owner stops when its lease expires');
     setTip({ x, y, text: lines.filter(Boolean).join('\n') });

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 globalThis.sessionStorage = { getItem: () => null };
 globalThis.document = { baseURI: 'http://node/' };
 globalThis.location = { origin: 'http://node' };
-const { call } = await import('../build/api.js');
+const { call, curl } = await import('../build/api.js');
 
 const TICKET = [200, { ticket: 'abc' }];
 const DONE = [200, {}];
@@ -66,3 +66,16 @@ for (const [status, problem, waits] of [
     assert.equal(timer.mock.callCount(), Number(waits));
   });
 }
+
+test('a name that a browser would resolve is not requested', async (t) => {
+  const requests = node(t);
+  await assert.rejects(call('GET', 'v1/groups/../history'), /use the “baton” command/);
+  assert.deepEqual(requests, []);
+  assert.equal(curl('v1/groups/..'), 'curl --path-as-is http://node/v1/groups/..');
+});
+
+test('an error keeps the spelling of a name at its start', async (t) => {
+  node(t, [403, { detail: 'shop-w may not' }], [404, { detail: 'the group is gone (os error 2)' }]);
+  await assert.rejects(call('GET', 'v1/cluster'), { message: 'shop-w may not.' });
+  await assert.rejects(call('GET', 'v1/cluster'), { message: 'The group is gone.' });
+});

@@ -3,11 +3,14 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { WAIT, assertNoProblems, openPage, startBrowser } from './browser.js';
 import { Member, createTopic, forEach, request, startCluster, until } from './cluster.js';
+import { testDialogs } from './dialogs.js';
 import { testHistory } from './history.js';
+import { testKafka } from './kafka.js';
 import { testKeys } from './keys.js';
 import { total } from './lag.js';
 import { testLoad } from './load.js';
 import { CLUSTER_NAME, testOffsets } from './offsets.js';
+import { testOutages } from './outages.js';
 
 let browser, cluster, url;
 
@@ -89,9 +92,11 @@ test('a token is asked for, and its role decides which actions are offered', asy
   });
   const page = await context.newPage();
   await page.goto(`${url}/#/groups/demo`);
-  await page.getByLabel('Token').fill('wrong');
-  await page.getByRole('button', { name: 'Log in' }).click();
-  await page.getByRole('alert').getByText('does not accept this token').waitFor();
+  for (const wrong of ['“secret”', 'wrong']) {
+    await page.getByLabel('Token').fill(wrong);
+    await page.getByRole('button', { name: 'Log in' }).click();
+    await page.getByRole('alert').getByText('does not accept this token').waitFor();
+  }
   await page.getByLabel('Token').fill('secret');
   await page.keyboard.press('Enter');
   await page.getByText('kim (read)').waitFor(WAIT);
@@ -238,6 +243,9 @@ testKeys(() => [browser, url]);
 testHistory(() => [browser, url]);
 testOffsets(() => [browser, url]);
 testLoad(() => [browser, url]);
+testDialogs(() => [browser, url]);
+testKafka(() => [browser, url]);
+testOutages(() => browser);
 
 test('1,000 groups and a group of 200 members need few elements', async () => {
   await createTopic(url, 'events', 1_000);

@@ -8,7 +8,7 @@ import { Member, request, startCluster, tenants, until } from './cluster.js';
 
 async function confirm(page, name, reason) {
   await page.getByRole('button', { name: `${name} …` }).click(WAIT);
-  if (reason) await page.getByLabel('Reason').fill(reason);
+  if (reason) await page.getByLabel('Reason, for').fill(reason);
   await page.getByRole('button', { name, exact: true }).click();
 }
 
@@ -93,10 +93,11 @@ async function useTeamTokens(browser, t) {
   const url = `https://${cluster.addresses[0]}`;
   const node = readFileSync(`/proc/${cluster.pid(1)}/cmdline`, 'utf8').split('\0');
   const file = node[node.indexOf('--principals') + 1];
-  const [root, admin, reader] = [
+  const [root, admin, reader, worker] = [
     'root --role admin',
     'kim --role admin --groups shop-',
     'lee --role read --groups shop-',
+    'max --role member --groups shop- --limit-reads=false',
   ].map(
     (line) =>
       JSON.parse(
@@ -147,6 +148,16 @@ async function useTeamTokens(browser, t) {
     .getByRole('alert')
     .getByText(/shop-|payroll/)
     .waitFor(WAIT);
+
+  // This token reads all groups, but changes only its own.
+  await page.getByRole('button', { name: 'Log out' }).click();
+  await logIn(worker);
+  await page.getByText('max (member)').waitFor(WAIT);
+  await page.getByText('The group has no workers.').waitFor(WAIT);
+  assert.equal(await page.getByRole('button', { name: 'Suspend' }).count(), 0);
+  await page.goto(`${url}/#/groups/shop-eu/keys/acme`);
+  await page.getByRole('button', { name: 'Resume' }).click(WAIT);
+  await page.getByRole('dialog').getByText('CURL_CA_BUNDLE="$BATON_CA" curl').waitFor();
   await page.close();
 }
 

@@ -3,7 +3,13 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { suggest } from '../build/format.js';
 import { listChanges } from '../build/keys.js';
-import { buildEpisodes, buildLanes, foldLanes, pauses } from '../build/ownership.js';
+import {
+  buildEpisodes,
+  buildLanes,
+  causeOfSegment,
+  foldLanes,
+  pauses,
+} from '../build/ownership.js';
 import './group-by.js';
 
 const SESSION = 15_000;
@@ -296,4 +302,18 @@ test('a rejoin in a stable group does not absorb the next rebalance', () => {
     [9_000, 2, false],
     [1_000, 2, true],
   ]);
+});
+
+test('a change has its own time, even if no `stable` record has ended the one before', () => {
+  const records = [
+    record(1_000, 'paused', null),
+    record(1_500, 'resumed', null),
+    record(2_000, 'joined', 'ben'),
+    record(600_000, 'removed', 'ann'),
+    record(615_000, 'moved', 'ben', [[0, null, 'ben']]),
+  ];
+  const starts = buildEpisodes(records, [], 700_000).map((e) => e.at);
+  assert.deepEqual(starts, [600_000, 2_000, 1_500, 1_000]);
+  const causes = [615_000, 610_000].map((from) => causeOfSegment({ from }, records));
+  assert.deepEqual(causes, ['ann removed', undefined]);
 });

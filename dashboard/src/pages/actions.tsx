@@ -1,7 +1,6 @@
 // Actions on a group. Each asks first and says what will happen.
-import { signal } from '@preact/signals';
 import { useEffect, useState } from 'preact/hooks';
-import { call, curl, groupPath, memberPath } from '../api.ts';
+import { call, curl, describeFailure, groupPath, memberPath } from '../api.ts';
 import {
   byTopic,
   count,
@@ -14,7 +13,7 @@ import {
 } from '../format.ts';
 import { partitionName, shareText } from '../load.ts';
 import { Command, Dialog } from '../parts.tsx';
-import { detail as shownGroup, refresh, type GroupDetail } from '../store.ts';
+import { detail as shownGroup, dialogSignal, refresh, route, type GroupDetail } from '../store.ts';
 import type { GroupView, LoadMove, MemberView, PlanResponse } from '../types.ts';
 import type { GroupOffsets } from './offsets.tsx';
 
@@ -22,7 +21,7 @@ export type Action =
   | { kind: keyof typeof MEMBER_ACTIONS; member: MemberView }
   | { kind: 'rebalance' | 'pause' | 'resume' | 'delete' };
 
-export const action = signal<Action | null>(null);
+export const action = dialogSignal<Action>();
 
 export interface PlanRequest {
   without?: string[];
@@ -96,8 +95,8 @@ export function Moves({ plan }: { plan: PlanResponse }) {
 function Preview({ group, request }: { group: string; request: PlanRequest }) {
   const [plan, setPlan] = useState<PlanResponse | string | null>(null);
   useEffect(() => {
-    call<PlanResponse>('POST', groupPath(group, '/plan'), request).then(setPlan, (e: Error) =>
-      setPlan(e.message),
+    call<PlanResponse>('POST', groupPath(group, '/plan'), request).then(setPlan, (e) =>
+      setPlan(describeFailure(e)),
     );
   }, []);
   if (typeof plan === 'string') return <p class="dim">No preview: {plan}</p>;
@@ -137,6 +136,9 @@ function MemberDialog({
     ),
   );
   const partitions = countPartitions(used);
+  // A member keeps a longer session until it has learned of a shorter one.
+  const ownSessionMs = (member.since_heartbeat_ms ?? 0) + member.session_remaining_ms;
+  const sessionMs = Math.max(detail.sessionMs, ownSessionMs);
   return (
     <Dialog
       title={`${name} ${id}?`}
@@ -149,7 +151,7 @@ function MemberDialog({
           ? `It has no ${nounOf(detail.owners)}s.`
           : `It has ${count(partitions, nounOf(used))}: ${listPartitions(used)}.`}
       </p>
-      <p>{memberEffect(kind, detail.sessionMs, nounOf(detail.owners))}</p>
+      <p>{memberEffect(kind, sessionMs, nounOf(detail.owners))}</p>
       {kind !== 'undrain' && <Preview group={group} request={{ without: [id] }} />}
       <Command text={curl(path, method)} />
     </Dialog>
@@ -219,8 +221,7 @@ function DeleteDialog({ view, offsets }: { view: GroupView; offsets: GroupOffset
   const path = groupPath(group, keys ? '?keys=true' : '');
   const remove = async () => {
     await call('DELETE', path);
-    action.value = null;
-    location.hash = '#/';
+    if (route.value.group === group) location.hash = '#/';
   };
   const stored = offsets.stored ? count(offsets.stored.length, 'committed offset') : 'offsets';
   return (
@@ -254,9 +255,8 @@ export function ActionDialog({ detail, offsets }: { detail: GroupDetail; offsets
   const a = action.value;
   if (!a) return null;
   if (a.kind === 'delete') return <DeleteDialog view={detail.view} offsets={offsets} />;
-  return 'member' in a ? (
-    <MemberDialog detail={detail} member={a.member} kind={a.kind} />
-  ) : (
-    <GroupDialog detail={detail} kind={a.kind} />
-  );
+  if (!('member' in a)) return <GroupDialog detail={detail} kind={a.kind} />;
+  const member = detail.view.members.find((m) => m.member_id === a.member.member_id);
+  const departed = { ...a.member, assigned: [], pending_revocation: [] };
+  return <MemberDialog detail={detail} member={member ?? departed} kind={a.kind} />;
 }

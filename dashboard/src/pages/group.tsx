@@ -25,7 +25,7 @@ import { amountText, hasNoCommits } from '../lag.tsx';
 import { Announce, Command, GroupTabs, Source, useTitle } from '../parts.tsx';
 import { describePreparation, movesOf, standbysOf } from '../preparations.ts';
 import type { Segment } from '../replay.ts';
-import { detail, failure, shownTime, type GroupDetail } from '../store.ts';
+import { detail, failure, isOld, shownTime, type GroupDetail } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
 import { Timeline, describeSegment, describeStart } from '../timeline.tsx';
 import type { Lag, StreamsView, SubtopologyView } from '../types.ts';
@@ -237,8 +237,9 @@ function Summary({ detail: d, lanes, total }: SummaryProps) {
       ([state, n], i) =>
         `${formatNumber(n)}${i === 0 ? ` of ${count(lanes.length, noun)}` : ''} ${state}`,
     );
-  const headline =
-    idle.length > 0
+  const headline = isOld.value
+    ? 'The current state is unknown.'
+    : idle.length > 0
       ? `${idle.join(', ')}.`
       : lanes.length > 0
         ? `All ${count(lanes.length, noun)} have an owner.`
@@ -254,9 +255,14 @@ function Summary({ detail: d, lanes, total }: SummaryProps) {
         {mayAdminister() && <Actions detail={d} />}
       </div>
       <p>
-        <strong class={still || failing ? 'alert' : ''}>{headline}</strong>{' '}
-        <strong class={total?.problem ? 'alert' : 'nowrap'}>{lagText(total)}</strong>{' '}
-        <span class="dim">{facts.filter(Boolean).join(' · ')}</span>
+        <strong class={isOld.value || still || failing ? 'alert' : ''}>{headline}</strong>{' '}
+        <strong class={total?.problem ? 'alert' : 'nowrap'}>
+          {!isOld.value && lagText(total)}
+        </strong>{' '}
+        <span class="dim">
+          {isOld.value && 'As last known: '}
+          {facts.filter(Boolean).join(' · ')}
+        </span>
       </p>
       {waiting.length > 0 && (
         <p>

@@ -6,7 +6,7 @@ import { byName, count, duration, formatNumber, plain, stateText } from '../form
 import { LagCell, lagOrder } from '../lag.tsx';
 import { Announce, LimitNote, Source, useTitle } from '../parts.tsx';
 import { useResource } from '../resource.ts';
-import { cluster, groupLink, groups, now, type ListedGroup } from '../store.ts';
+import { cluster, groupLink, groups, isOld, now, type ListedGroup } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
 import type { GroupSummary, LagList } from '../types.ts';
 import { KeySearch, findBestLink, searchPath } from './key-search.tsx';
@@ -44,14 +44,16 @@ function lagProblems(lags: LagList): Attention[] {
 }
 
 function NeedsAttention({ problems }: { problems: Attention[] }) {
-  const title = problems.length
-    ? `Needs attention (${problems.length})`
-    : 'Nothing needs attention';
+  const title = isOld.value
+    ? 'The current state is unknown'
+    : problems.length
+      ? `Needs attention (${problems.length})`
+      : 'Nothing needs attention';
   return (
     <section class={problems.length ? 'attention' : ''} aria-labelledby="attention">
       <Announce text={title} />
       <h1 id="attention">{title}</h1>
-      {problems.length > 0 && (
+      {problems.length > 0 && !isOld.value && (
         <ul>
           {problems.slice(0, LISTED_MAX).map((p) => (
             <li key={p.subject + p.text}>
@@ -82,6 +84,9 @@ function clientsOf(g: GroupSummary): string {
 const stateOf = (g: GroupSummary) =>
   problemOf(g) && g.state === 'stable' ? 'needs attention' : stateText(g.state);
 
+/** Without a quorum, a node lists the members that it last knew, whose leases expire meanwhile. */
+const lacksQuorum = (g: GroupSummary) => g.problem_code === 'NO_QUORUM';
+
 const COLUMNS: Column<GroupSummary>[] = [
   { head: 'Group', cell: (g) => <a href={groupLink(g.group)}>{g.group}</a>, sort: (g) => g.group },
   { head: 'Clients', cell: clientsOf, sort: clientsOf },
@@ -92,7 +97,7 @@ const COLUMNS: Column<GroupSummary>[] = [
   },
   {
     head: 'Members',
-    cell: (g) => formatNumber(g.members),
+    cell: (g) => (lacksQuorum(g) ? 'unknown' : formatNumber(g.members)),
     sort: (g) => g.members,
     descending: true,
     class: 'number wide',
@@ -100,7 +105,9 @@ const COLUMNS: Column<GroupSummary>[] = [
   {
     head: 'Owned keys or partitions',
     cell: (g) =>
-      g.partitions == null ? (
+      lacksQuorum(g) ? (
+        'unknown'
+      ) : g.partitions == null ? (
         '–'
       ) : (
         <span class={g.unowned_partitions ? 'alert' : ''}>
@@ -152,7 +159,7 @@ export function GroupsPage() {
         <form class="title" role="search" onSubmit={open}>
           <h2 id="groups">
             Groups ({search.value && `${formatNumber(found.length)} of `}
-            {formatNumber(all.length)})
+            {formatNumber(all.length)}){isOld.value && ', as last known'}
           </h2>
           <input
             type="search"

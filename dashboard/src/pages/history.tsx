@@ -1,16 +1,7 @@
 // The rebalances of a group with their causes.
 import { useMemo, useState } from 'preact/hooks';
 import { nodeTime } from '../api.ts';
-import {
-  byTopic,
-  count,
-  duration,
-  formatNumber,
-  isKeys,
-  listPartitions,
-  nounOf,
-  time,
-} from '../format.ts';
+import { byTopic, count, duration, formatNumber, listPartitions, nounOf, time } from '../format.ts';
 import type { Episode } from '../ownership.ts';
 import { cluster } from '../store.ts';
 import type { Moved, Outage } from '../types.ts';
@@ -18,6 +9,8 @@ import type { Moved, Outage } from '../types.ts';
 const SHOWN = 8;
 const MORE = 50;
 const CAUSES = 3;
+/** The characters in a list of partitions. */
+const NAMES_MAX = 500;
 /** A node's start is computed from its uptime, which may be this old. */
 const START_ERROR_MS = 5_000;
 
@@ -111,10 +104,11 @@ export function History({ episodes, running, isTruncated, outages }: Props) {
   );
 }
 
-/** `2 partitions`, or `2 keys: acme, bolt`. */
+/** `2 partitions: orders 0-1`, or `2 keys: acme, bolt`. */
 function movedText(moved: Moved[]): string {
-  const names = listPartitions(byTopic(moved.filter(isKeys)));
-  return count(moved.length, nounOf(moved)) + (names && `: ${names}`);
+  const names = listPartitions(byTopic(moved));
+  const shown = names.length > NAMES_MAX ? `${names.slice(0, NAMES_MAX)} …` : names;
+  return `${count(moved.length, nounOf(moved))}: ${shown}`;
 }
 
 function Steps({ episode }: { episode: Episode }) {
@@ -125,7 +119,7 @@ function Steps({ episode }: { episode: Episode }) {
           <time dateTime={new Date(r.at_ms).toISOString()}>+{duration(r.at_ms - episode.at)}</time>{' '}
           {r.cause}
           {r.moved.length > 0 && ` (${movedText(r.moved)})`}
-          {r.kind === 'preparing' && r.planned?.some(isKeys) && ` (${movedText(r.planned)})`}
+          {r.kind === 'preparing' && !!r.planned?.length && ` (${movedText(r.planned)})`}
         </li>
       ))}
     </ul>

@@ -1,6 +1,7 @@
 // The keys of all groups that match the first page's search.
 import { useEffect, useState } from 'preact/hooks';
 import { get } from '../api.ts';
+import { matchRank } from '../format.ts';
 import { KeyLink } from '../parts.tsx';
 import { useResource } from '../resource.ts';
 import { groupLink, keyLink } from '../store.ts';
@@ -15,15 +16,19 @@ const POLL_MS = 30_000;
 export const searchPath = (text: string) =>
   text ? `v1/keys?search=${encodeURIComponent(text)}&limit=${LIMIT}` : null;
 
-/** The page that Enter opens: an exact match before a partial one, and a group before a key. */
+/**
+ * The page that Enter opens: an exact match first, then one in another case, then a partial one.
+ * Among equal matches, a group comes before a key.
+ */
 export async function findBestLink(text: string, groups: GroupSummary[]) {
-  const isExact = (name: string) => name.toLowerCase() === text.toLowerCase();
-  const exact = groups.find((g) => isExact(g.group));
-  if (exact) return groupLink(exact.group);
+  if (groups.some((g) => g.group === text)) return groupLink(text);
   const path = searchPath(text);
-  const first = path && (await get<KeySearchResponse>(path).catch(() => null))?.items[0];
-  if (first && (isExact(first.key) || !groups[0])) return keyLink(first.group, first.key);
-  return groups[0] && groupLink(groups[0].group);
+  const keys = (path && (await get<KeySearchResponse>(path).catch(() => null))?.items) || [];
+  const found = [
+    ...groups.map((g) => ({ name: g.group, link: groupLink(g.group) })),
+    ...keys.map((k) => ({ name: k.key, link: keyLink(k.group, k.key) })),
+  ];
+  return found.sort((a, b) => matchRank(b.name, text) - matchRank(a.name, text))[0]?.link;
 }
 
 const COLUMNS: Column<FoundKey>[] = [

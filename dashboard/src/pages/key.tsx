@@ -1,14 +1,14 @@
 // One key: its state, owner, offset, load and history, and the buttons to suspend and resume it.
 import type { ComponentChildren } from 'preact';
-import { useEffect, useMemo, useState } from 'preact/hooks';
-import { call, groupPath, mayChangeKeys } from '../api.ts';
-import { ago, duration, formatNumber, plain, suggest, time } from '../format.ts';
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { call, curl, groupPath, mayChangeKeys } from '../api.ts';
+import { ago, duration, formatNumber, plain, time } from '../format.ts';
 import { listChanges, needsAttention, stateOf, type KeyState } from '../keys.ts';
 import { loadText, shareText } from '../load.ts';
 import { buildLanes } from '../ownership.ts';
 import { Announce, Command, Dialog, Pending, Source, useTitle } from '../parts.tsx';
 import { useResource } from '../resource.ts';
-import { detail, groupLink, now, refresh, shownTime, type GroupDetail } from '../store.ts';
+import { detail, groupLink, isOld, now, refresh, shownTime, type GroupDetail } from '../store.ts';
 import { Timeline } from '../timeline.tsx';
 import type { CommittedOffset, GroupLoad, GroupView, KeyPage, KeyView } from '../types.ts';
 import { HISTORY_TRUNCATED } from './history.tsx';
@@ -124,8 +124,9 @@ function Actions({ detail: d, view: { key, suspended } }: Props) {
   const { group } = d.view;
   const [open, setOpen] = useState<'suspend' | 'resume' | null>(null);
   const [reason, setReason] = useState('');
-  const change = (body: object) => () =>
-    call('PATCH', groupPath(group, '/keys'), body).then(refresh);
+  const path = groupPath(group, '/keys');
+  const body = open === 'suspend' ? { suspend: [key], reason } : { resume: [key] };
+  const change = () => call('PATCH', path, body).then(refresh);
   const close = () => (setOpen(null), setReason(''));
   return (
     <div class="buttons">
@@ -135,12 +136,7 @@ function Actions({ detail: d, view: { key, suspended } }: Props) {
       )}
       {suspended && <button onClick={() => setOpen('resume')}>Resume …</button>}
       {open === 'suspend' && (
-        <Dialog
-          title={`Suspend ${key}?`}
-          confirm="Suspend"
-          action={change({ suspend: [key], reason })}
-          onClose={close}
-        >
+        <Dialog title={`Suspend ${key}?`} confirm="Suspend" action={change} onClose={close}>
           <p>
             Its owner is asked to stop, and no worker gets the key until you resume it. It keeps its
             offset and weight.
@@ -153,21 +149,16 @@ function Actions({ detail: d, view: { key, suspended } }: Props) {
               onInput={(e) => setReason(e.currentTarget.value)}
             />
           </label>
-          <Command text={suggest('keys suspend', group, key)} />
+          <Command text={curl(path, 'PATCH', body)} />
         </Dialog>
       )}
       {open === 'resume' && (
-        <Dialog
-          title={`Resume ${key}?`}
-          confirm="Resume"
-          action={change({ resume: [key] })}
-          onClose={close}
-        >
+        <Dialog title={`Resume ${key}?`} confirm="Resume" action={change} onClose={close}>
           <p>
             A worker gets the key{d.view.paused_for_ms != null && ' after the group’s pause'}, with
             its committed offset.
           </p>
-          <Command text={suggest('keys resume', group, key)} />
+          <Command text={curl(path, 'PATCH', body)} />
         </Dialog>
       )}
     </div>
@@ -208,8 +199,11 @@ export function KeyPage({ group, name }: { group: string; name: string }) {
     () => (d ? buildLanes({ ...d, owners: d.owners.filter((o) => o.key === name) }) : []),
     [d],
   );
-  if (!d || !data) return <Pending title={name} error={error} />;
-  const k = data.items.find((k) => k.key === name);
+  // An open dialog outlasts failed reads, so that it keeps what was typed.
+  const lastRead = useRef(data);
+  lastRead.current = data ?? lastRead.current;
+  if (!d || !lastRead.current) return <Pending title={name} error={error} />;
+  const k = lastRead.current.items.find((k) => k.key === name);
   return (
     <>
       <section>
@@ -220,7 +214,9 @@ export function KeyPage({ group, name }: { group: string; name: string }) {
           <h1>{name}</h1>
           {k && mayChangeKeys(group) && <Actions detail={d} view={k} />}
         </div>
-        {k ? (
+        {!data || isOld.value ? (
+          <p class="alert">The key’s current state is unknown. {!isOld.value && error}</p>
+        ) : k ? (
           <>
             <Status detail={d} view={k} state={stateOf(lanes[0], k.stall, k.suspended)} />
             <Facts detail={d} view={k} />

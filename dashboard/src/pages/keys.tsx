@@ -1,13 +1,13 @@
 // A group's keys: one search for their table and their timeline.
 import { useMemo, useState } from 'preact/hooks';
 import { getAll, groupPath } from '../api.ts';
-import { byName, count, formatNumber } from '../format.ts';
+import { byName, count, formatNumber, matchRank } from '../format.ts';
 import { KEY_STATES, needsAttention, stateOf, type KeyState } from '../keys.ts';
 import { foldLanes, type Lane } from '../ownership.ts';
 import { KeyLink } from '../parts.tsx';
 import { describePreparation } from '../preparations.ts';
 import { useResource } from '../resource.ts';
-import { keyLink, shownTime, type GroupDetail } from '../store.ts';
+import { isOld, keyLink, shownTime, type GroupDetail } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
 import { Timeline } from '../timeline.tsx';
 import type { CommittedOffset, GroupHealth, KeyView } from '../types.ts';
@@ -114,11 +114,11 @@ export function Keys({ detail, lanes, offsets }: Props) {
     [lanes, offsets.stored],
   );
   const rows = useMemo(() => {
-    const isExact = (r: Row) => Number(r.key.toLowerCase() === search);
+    const rank = (r: Row) => matchRank(r.key, typed.trim());
     const matches = (r: Row) =>
       r.key.toLowerCase().includes(search) || r.owner.toLowerCase() === search;
-    return search ? all.filter(matches).sort((a, b) => isExact(b) - isExact(a)) : all;
-  }, [all, search]);
+    return search ? all.filter(matches).sort((a, b) => rank(b) - rank(a)) : all;
+  }, [all, typed]);
   const drawn = useMemo(() => {
     const found = rows.map((r) => r.lane);
     return found.length <= SHOWN ? found : foldLanes(found);
@@ -133,7 +133,7 @@ export function Keys({ detail, lanes, offsets }: Props) {
         <form class="title" role="search" onSubmit={open}>
           <h2 id="keys">
             Keys ({search && `${formatNumber(rows.length)} of `}
-            {formatNumber(all.length)})
+            {formatNumber(all.length)}){isOld.value && ', as last known'}
           </h2>
           <input
             type="search"

@@ -214,7 +214,7 @@ function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] 
       head: 'Actions',
       cell: (m) => (
         <>
-          {!isStreams && (
+          {!isStreams && d.view.type !== 'classic' && (
             <button
               onClick={() => (action.value = { kind: m.draining ? 'undrain' : 'drain', member: m })}
             >

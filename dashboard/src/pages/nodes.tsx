@@ -1,17 +1,17 @@
 // The nodes of the cluster: whether another one can fail, and how to replace one.
-import { signal } from '@preact/signals';
 import { mayChangeCluster } from '../api.ts';
 import { clockText, hasWrongClock, spareNodes } from '../cluster.ts';
 import { bytes, count, duration, formatNumber, time } from '../format.ts';
 import { Announce, Command, Dialog, Source, useTitle } from '../parts.tsx';
-import { cluster } from '../store.ts';
+import { cluster, dialogSignal, isClusterOld } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
 import type { ClusterView, NodeView, ShardView, Usage } from '../types.ts';
 
-const replaced = signal<NodeView | null>(null);
+const replaced = dialogSignal<NodeView>();
 
 function Replace({ node, view }: { node: NodeView; view: ClusterView }) {
-  const server = view.nodes.find((n) => n.alive && n.http)?.http ?? 'HOST:PORT';
+  const other = view.nodes.find((n) => n.alive && n.http && n.node_id !== node.node_id);
+  const server = (location.protocol === 'https:' ? 'https://' : '') + (other?.http ?? 'HOST:PORT');
   return (
     <Dialog title={`Replace node ${node.node_id}`} onClose={() => (replaced.value = null)}>
       <p>
@@ -38,6 +38,9 @@ function Replace({ node, view }: { node: NodeView; view: ClusterView }) {
 }
 
 function spareText(view: ClusterView): { answer: string; text: string } {
+  if (isClusterOld.value) {
+    return { answer: 'Unknown.', text: 'The tables below show the last known state.' };
+  }
   const spare = spareNodes(view);
   const dead = view.nodes.filter((n) => !n.alive).map((n) => n.node_id);
   const names = dead.length
@@ -66,7 +69,7 @@ function spareText(view: ClusterView): { answer: string; text: string } {
 
 function ZoneTolerance({ view }: { view: ClusterView }) {
   const canFail = view.zone_can_fail ?? null;
-  if (canFail === null && !view.zone_advice) return null;
+  if (isClusterOld.value || (canFail === null && !view.zone_advice)) return null;
   return (
     <section class={canFail === false ? 'attention' : ''}>
       <h2>Can a zone fail? {canFail === null ? 'Unknown.' : canFail ? 'Yes.' : 'No.'}</h2>
@@ -76,6 +79,7 @@ function ZoneTolerance({ view }: { view: ClusterView }) {
 }
 
 function state(n: NodeView): string {
+  if (isClusterOld.value) return 'unknown';
   if (!n.alive) return 'not responding';
   if (n.divergence) return 'diverged';
   if (n.principals_differ) return 'principals differ';
@@ -106,12 +110,13 @@ function nodeColumns(view: ClusterView): Column<NodeView>[] {
         ) : (
           (n.http ?? '–')
         ),
+      class: 'wide',
     },
     { head: 'Peer address', cell: (n) => n.peer, class: 'wide' },
     { head: 'Leads', cell: (n) => count(leads(n), 'shard'), class: 'number wide' },
   ];
   if (view.nodes.some((n) => n.zone)) {
-    columns.push({ head: 'Zone', cell: (n) => n.zone ?? '–', class: 'wide' });
+    columns.push({ head: 'Zone', cell: (n) => n.zone ?? '–' });
   }
   if (view.nodes.some((n) => n.version)) {
     columns.push({ head: 'Version', cell: (n) => n.version ?? '–', class: 'wide' });
@@ -177,7 +182,7 @@ const SHARD_COLUMNS: Column<ShardView & { name: string }>[] = [
       s.stopped ? (
         <span class="alert">stopped: {s.stopped}</span>
       ) : (
-        formatNumber(s.last_log - s.applied)
+        formatNumber(Math.max(0, s.last_log - s.applied))
       ),
     class: 'number',
   },
@@ -194,7 +199,7 @@ export function NodesPage() {
   ];
   return (
     <>
-      <section class={spareNodes(view) > 0 ? '' : 'attention'}>
+      <section class={spareNodes(view) > 0 && !isClusterOld.value ? '' : 'attention'}>
         <Announce text={answer + text} />
         <h1>Can another node fail? {answer}</h1>
         <p>{text}</p>

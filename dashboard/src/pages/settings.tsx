@@ -24,7 +24,7 @@ function Change({ group, setting: s, onClose }: ChangeProps) {
   const isValid = text.trim() === '' || (value !== null && s.min <= value && value <= s.max);
   const [path, body] = [groupPath(group, '/config'), { [s.name]: value }];
   const save = async () => {
-    if (!isValid) throw new Error(`Enter a whole number from ${range}.`);
+    if (!isValid) throw new RangeError(`Enter a whole number from ${range}.`);
     await call('PATCH', path, body);
   };
   return (
@@ -116,11 +116,31 @@ export function SettingsPage({ group }: { group: string }) {
   const path = groupPath(group, '/settings');
   const { data, error, reload } = useResource<{ settings: SettingView[] }>(path, 10_000);
   const [changed, setChanged] = useState<SettingView | null>(null);
-  if (!data) {
-    return <Pending title={group} error={error} />;
-  }
   const Editor = changed?.choices ? Choose : Change;
-  const own = data.settings.filter((s) => s.value !== null).length;
+  // The dialog stays while reads fail, so that it keeps what was typed.
+  return (
+    <>
+      {data ? (
+        <Settings group={group} settings={data.settings} onChange={setChanged} />
+      ) : (
+        <Pending title={group} error={error} />
+      )}
+      {changed && (
+        <Editor group={group} setting={changed} onClose={() => (setChanged(null), reload())} />
+      )}
+      <Source paths={[path]} />
+    </>
+  );
+}
+
+interface SettingsProps {
+  group: string;
+  settings: SettingView[];
+  onChange: (setting: SettingView) => void;
+}
+
+function Settings({ group, settings, onChange }: SettingsProps) {
+  const own = settings.filter((s) => s.value !== null).length;
   return (
     <>
       <section>
@@ -130,7 +150,7 @@ export function SettingsPage({ group }: { group: string }) {
         <p class="dim">
           {own === 0
             ? 'The group uses all defaults.'
-            : `The group overrides ${own} of ${data.settings.length} settings.`}
+            : `The group overrides ${own} of ${settings.length} settings.`}
         </p>
         <GroupTabs group={group} />
       </section>
@@ -138,16 +158,12 @@ export function SettingsPage({ group }: { group: string }) {
         <section key={title} aria-label={title}>
           <h2>{title}</h2>
           <ul class="settings">
-            {data.settings.filter(belongs).map((s) => (
-              <Setting key={s.name} setting={s} onChange={() => setChanged(s)} />
+            {settings.filter(belongs).map((s) => (
+              <Setting key={s.name} setting={s} onChange={() => onChange(s)} />
             ))}
           </ul>
         </section>
       ))}
-      {changed && (
-        <Editor group={group} setting={changed} onClose={() => (setChanged(null), reload())} />
-      )}
-      <Source paths={[path]} />
     </>
   );
 }

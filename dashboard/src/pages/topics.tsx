@@ -2,7 +2,7 @@
 import { signal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
 import { getAll } from '../api.ts';
-import { byName, count, formatNumber } from '../format.ts';
+import { byName, count, formatNumber, matchRank } from '../format.ts';
 import { LagCell, Notes, Reason, lagOrder } from '../lag.tsx';
 import { LimitNote, Pending, Source, TopicLink, useTitle } from '../parts.tsx';
 import { useResource } from '../resource.ts';
@@ -35,7 +35,9 @@ export function TopicsPage() {
   const found = all.filter((t) => t.topic.toLowerCase().includes(search.value.toLowerCase()));
   const open = (event: Event) => {
     event.preventDefault();
-    if (found[0]) location.hash = topicLink(found[0].topic);
+    const rank = (t: TopicView) => matchRank(t.topic, search.value);
+    const [best] = [...found].sort((a, b) => rank(b) - rank(a));
+    if (best) location.hash = topicLink(best.topic);
   };
   return (
     <>

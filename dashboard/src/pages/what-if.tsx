@@ -1,6 +1,6 @@
 // "What would happen if …": the assignment that a change would lead to.
 import { useState } from 'preact/hooks';
-import { call, curl, groupPath } from '../api.ts';
+import { call, curl, describeFailure, groupPath } from '../api.ts';
 import { isKeys } from '../format.ts';
 import { Command } from '../parts.tsx';
 import type { GroupDetail } from '../store.ts';
@@ -22,18 +22,24 @@ export function WhatIf({ detail }: { detail: GroupDetail }) {
     event.preventDefault();
     const form = new FormData(event.currentTarget as HTMLFormElement);
     const text = (name: string) => String(form.get(name) ?? '').trim();
-    const without = text('without')
-      .split(/[\s,]+/)
-      .filter(Boolean);
+    const isMember = (id: string) => detail.view.members.some((m) => m.member_id === id);
+    // An id can contain commas and spaces.
+    const listed = text('without').split(/\s*,\s*/);
+    const without = isMember(text('without')) ? [text('without')] : listed.filter(Boolean);
     const request: PlanRequest = {
       ...(without.length > 0 && { without }),
       ...(text('partitions') && { partitions: { [text('topic')]: Number(text('partitions')) } }),
       ...(text('assignor') && { assignor: text('assignor') }),
     };
+    const unknown = without.find((id) => !isMember(id));
+    if (unknown) {
+      const error = `“${unknown}” is not a member. Separate several members with commas.`;
+      return setResult({ request, error });
+    }
     try {
       setResult({ request, plan: await call<PlanResponse>('POST', path, request) });
     } catch (e) {
-      setResult({ request, error: (e as Error).message });
+      setResult({ request, error: describeFailure(e) });
     }
   };
   return (
