@@ -171,12 +171,13 @@ async fn respond<B: Backend>(
             Ok(ticket) => ticket,
             Err(refusal) => return refusal.into_response(),
         };
-        catch_panic(pin!(ticket_header::scope(ticket, next.run(request)))).await.unwrap_or_else(
-            |_| {
-                let detail = "the request caused a panic, and its outcome is unknown";
-                ApiError::new(code::INTERNAL, detail).into_response()
-            },
-        )
+        ticket_header::scope(ticket, next.run(request)).await
+    };
+    let handler = async {
+        catch_panic(pin!(handler)).await.unwrap_or_else(|_| {
+            let detail = "the request caused a panic, and its outcome is unknown";
+            ApiError::new(code::INTERNAL, detail).into_response()
+        })
     };
     let response = match permit {
         Some(permit) => revocation::respond_until(handler, move || permit.clone().revoked()).await,
