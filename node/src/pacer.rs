@@ -7,6 +7,9 @@
 //!
 //! Waiting costs no CPU time, and slows down every client that awaits its responses. A request is
 //! refused only if no turn comes while its client still has time to receive the refusal.
+//!
+//! A starved node admits so few joins in a round that each would need its own log entry and cause
+//! its own rebalance. It therefore gathers them for as long as they can wait, and admits a batch.
 
 mod allowance;
 mod queue;
@@ -19,15 +22,17 @@ use baton_coordinator::{
     shard::retry_after_ms,
     types::ids::{GroupId, Millis},
 };
-use queue::Queues;
+use queue::{Queues, Turn};
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use tokio::{net::TcpStream, sync::oneshot, time::Instant};
+use tokio::{net::TcpStream, time::Instant};
 
 /// The longest wait of a request: a third of the time for which the libraries await a response.
 pub const TURN_WAIT: Duration = Duration::from_millis(500);
+/// The same for a join, which gains from waiting for others.
+pub(crate) const JOIN_WAIT: Duration = Duration::from_millis(1_150);
 /// The longest wait for the node's status: less than Prometheus's default scrape timeout.
 pub(crate) const STATUS_WAIT: Duration = Duration::from_secs(6);
 /// The longest wait of a new connection. Only closing it can refuse it.
@@ -70,10 +75,10 @@ impl Deferrable {
     /// The approximate CPU time, in commits of one offset. The rounds make up for errors.
     pub(crate) fn cost(self) -> usize {
         match self {
-            Deferrable::Connection { has_tls: true } | Deferrable::Join | Deferrable::Status => 4,
-            Deferrable::Connection { has_tls: false } => 2,
+            Deferrable::Join | Deferrable::Status => 4,
+            Deferrable::Connection { has_tls: true } => 2,
             Deferrable::Commit { offsets } => (1 + offsets / 16).min(64),
-            Deferrable::Read => 1,
+            Deferrable::Connection { has_tls: false } | Deferrable::Read => 1,
         }
     }
 }
@@ -100,9 +105,62 @@ struct State {
     member_waited_at: Option<Instant>,
     /// When the last refused client returns.
     booked_until: Option<Instant>,
+    /// When the most impatient of the waiting joins needs its turn.
+    joins_due_at: Option<Instant>,
 }
 
 impl State {
+    fn is_shedding(&self, now: Instant) -> bool {
+        self.shed_at.is_some_and(|at| now < at + SHEDDING_FOR)
+    }
+
+    fn gathers_joins(&self, now: Instant) -> bool {
+        self.is_shedding(now) && self.allowance.is_starved(now)
+    }
+
+    /// Returns None if the work may begin at once. Work waits only while the allowance is used up,
+    /// or as part of a batch, so none overtakes it.
+    fn enqueue(
+        &mut self,
+        work: Deferrable,
+        group: &GroupId,
+        patience: Duration,
+        now: Instant,
+    ) -> Option<Turn> {
+        let is_join = work == Deferrable::Join;
+        if self.allowance.has_room() && !(is_join && self.gathers_joins(now)) {
+            self.allowance.spend(work.cost());
+            return None;
+        }
+        let may_be_member = is_join || matches!(work, Deferrable::Connection { .. });
+        if may_be_member && self.allowance.is_strained(now) {
+            self.member_waited_at = Some(now);
+        }
+        if is_join {
+            // The round that admits the batch can end late.
+            let due_at = now + patience * 3 / 4;
+            self.joins_due_at = Some(self.joins_due_at.map_or(due_at, |at| at.min(due_at)));
+        }
+        Some(self.queues.push(work, group))
+    }
+
+    /// Admits the work of a round that begins now.
+    fn admit_waiting(&mut self, now: Instant) {
+        let gathers_joins = self.gathers_joins(now);
+        let is_batch_due = self.joins_due_at.take_if(|at| *at <= now).is_some();
+        if gathers_joins && is_batch_due {
+            // In a batch, a join costs no more than a commit.
+            while self.allowance.has_credit() && self.queues.admit_join() {
+                self.allowance.spend(1);
+            }
+        }
+        while self.allowance.has_room()
+            && let Some(cost) = self.queues.admit_next(gathers_joins)
+        {
+            self.allowance.spend(cost);
+        }
+    }
+
     /// When a refused client should return. A refusal costs nearly as much as a commit, so refused
     /// clients return no faster than work is admitted.
     fn book_retry(&mut self, work: Deferrable) -> Millis {
@@ -124,7 +182,7 @@ impl Pacer {
         group: &GroupId,
         patience: Duration,
     ) -> Result<(), Overloaded> {
-        let Some(turn) = self.enqueue(work, group) else { return Ok(()) };
+        let Some(turn) = self.enqueue(work, group, patience) else { return Ok(()) };
         if tokio::time::timeout(patience, turn).await.is_ok() {
             return Ok(());
         }
@@ -135,7 +193,7 @@ impl Pacer {
     /// Waits for the turn of a new connection. Returns false if it should be closed instead.
     pub async fn admit_connection(&self, stream: &mut TcpStream, has_tls: bool) -> bool {
         let (work, no_group) = (Deferrable::Connection { has_tls }, GroupId::from(""));
-        let Some(turn) = self.enqueue(work, &no_group) else { return true };
+        let Some(turn) = self.enqueue(work, &no_group, CONNECTION_WAIT) else { return true };
         let began = Instant::now();
         let is_admitted = tokio::select! { biased;
             () = crate::client_socket::closed(stream) => false,
@@ -165,7 +223,7 @@ impl Pacer {
 
     /// Whether the node has refused work lately.
     pub fn is_shedding(&self) -> bool {
-        lock(&self.0).shed_at.is_some_and(|at| at.elapsed() < SHEDDING_FOR)
+        lock(&self.0).is_shedding(Instant::now())
     }
 
     /// Whether the node sheds load, and members that are returning still have to wait.
@@ -184,21 +242,9 @@ impl Pacer {
         Deferrable::KINDS.into_iter().zip(lock(&self.0).shed)
     }
 
-    /// Returns None if the work may begin at once. Work waits only while the allowance is used up,
-    /// so none overtakes it.
-    fn enqueue(&self, work: Deferrable, group: &GroupId) -> Option<oneshot::Receiver<()>> {
+    fn enqueue(&self, work: Deferrable, group: &GroupId, patience: Duration) -> Option<Turn> {
         let mut state = lock(&self.0);
-        let turn = if state.allowance.has_room() {
-            state.allowance.spend(work.cost());
-            None
-        } else {
-            let now = Instant::now();
-            let may_be_member = matches!(work, Deferrable::Connection { .. } | Deferrable::Join);
-            if may_be_member && state.allowance.is_strained(now) {
-                state.member_waited_at = Some(now);
-            }
-            Some(state.queues.push(work, group))
-        };
+        let turn = state.enqueue(work, group, patience, Instant::now());
         if !state.has_rounds && state.allowance.is_scarce() {
             state.has_rounds = true;
             tokio::spawn(self.clone().run_rounds());
@@ -217,12 +263,8 @@ impl Pacer {
             let state = &mut *lock(&self.0);
             let was_needed = state.allowance.end_round(now - began, now);
             began = now;
-            while state.allowance.has_room()
-                && let Some(cost) = state.queues.admit_next()
-            {
-                state.allowance.spend(cost);
-            }
-            // Work waits only if the allowance is scarce.
+            state.admit_waiting(now);
+            // Work waits only if the allowance is scarce or the node is strained.
             if !was_needed && !state.allowance.is_scarce() {
                 state.has_rounds = false;
                 return;

@@ -72,6 +72,11 @@ impl Allowance {
         self.rest.is_none() && self.spent < self.limit
     }
 
+    /// Whether a batch may take more. It can exceed the limit, and later rounds pay for that.
+    pub fn has_credit(&self) -> bool {
+        self.spent < INITIAL
+    }
+
     /// Whether work may soon have to wait for the next round.
     pub fn is_scarce(&self) -> bool {
         self.rest.is_some() || 2 * self.spent >= self.limit
@@ -83,6 +88,11 @@ impl Allowance {
 
     pub fn is_strained(&self, now: Instant) -> bool {
         self.late_at.is_some_and(|at| now < at + STRAINED_FOR)
+    }
+
+    /// Whether the node admits less than a tenth of what one core does.
+    pub fn is_starved(&self, now: Instant) -> bool {
+        self.is_strained(now) && self.limit < INITIAL
     }
 
     /// How long work of this cost takes at the current pace.

@@ -5,6 +5,9 @@ use baton_coordinator::types::ids::GroupId;
 use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::oneshot;
 
+/// Resolves when the work is admitted.
+pub type Turn = oneshot::Receiver<()>;
+
 /// One queue for each kind of work. They take turns.
 #[derive(Debug, Default)]
 pub struct Queues {
@@ -28,7 +31,7 @@ struct Waiter {
 }
 
 impl Queues {
-    pub fn push(&mut self, work: Deferrable, group: &GroupId) -> oneshot::Receiver<()> {
+    pub fn push(&mut self, work: Deferrable, group: &GroupId) -> Turn {
         let queue = &mut self.kinds[work.kind()];
         let line = queue.lines.entry(group.clone()).or_insert_with(|| {
             queue.groups.push_back(group.clone());
@@ -45,10 +48,18 @@ impl Queues {
         self.kinds.iter().flat_map(|queue| queue.lines.values()).map(VecDeque::len).sum()
     }
 
+    /// Returns false if no join waits.
+    pub fn admit_join(&mut self) -> bool {
+        self.kinds[Deferrable::Join.kind()].admit_next(false).is_some()
+    }
+
     /// Admits the next work and returns its cost. None: nothing waits.
-    pub fn admit_next(&mut self) -> Option<usize> {
+    pub fn admit_next(&mut self, skips_joins: bool) -> Option<usize> {
         (0..self.kinds.len()).find_map(|_| {
             self.last_kind = (self.last_kind + 1) % self.kinds.len();
+            if skips_joins && self.last_kind == Deferrable::Join.kind() {
+                return None;
+            }
             // A connection is wasted unless its client also has time for a request. In order of
             // arrival, a long line would serve only clients that are about to give up.
             let newest_first = self.last_kind == Deferrable::Connection { has_tls: true }.kind();

@@ -69,7 +69,7 @@ fn order_of(waiting: &[(Deferrable, &str, &'static str)]) -> Vec<&'static str> {
     let mut turns: Vec<_> = waiting.iter().map(push).collect();
     turns.retain(|(label, _)| *label != "gone");
     let mut order = Vec::new();
-    while queues.admit_next().is_some() {
+    while queues.admit_next(false).is_some() {
         let admitted = turns.extract_if(.., |(_, turn)| turn.try_recv().is_ok());
         order.extend(admitted.map(|(label, _)| label));
     }
@@ -104,6 +104,37 @@ fn connections_that_never_get_a_turn_do_not_pile_up() {
         drop(queues.push(CONNECTION, &"".into()));
     }
     assert_eq!(queues.kept(), 1);
+}
+
+/// The state after a very late round and the rest that follows it.
+fn starved(is_shedding: bool, now: Instant) -> State {
+    let mut state = State::default();
+    state.allowance.end_round(Duration::from_millis(500), now);
+    state.allowance.end_round(state.allowance.round(), now + Duration::from_millis(200));
+    state.shed_at = is_shedding.then_some(now);
+    state
+}
+
+#[test]
+fn a_starved_node_admits_joins_together_before_the_first_one_gives_up() {
+    let (now, group) = (Instant::now(), "g".into());
+    let mut state = starved(true, now);
+    let patience = |n| Duration::from_millis(if n == 50 { 400 } else { 1_000 });
+    let join = |n| state.enqueue(Deferrable::Join, &group, patience(n), now);
+    let mut joins: Vec<_> = (0..100).filter_map(join).collect();
+    assert!(state.enqueue(COMMIT, &group, TURN_WAIT, now).is_none(), "other work continues");
+    let mut admitted_at = |ms| {
+        state.admit_waiting(now + Duration::from_millis(ms));
+        joins.extract_if(.., |turn| turn.try_recv().is_ok()).count()
+    };
+    assert_eq!([admitted_at(299), admitted_at(300), admitted_at(301)], [0, 63, 0]);
+    assert!(!state.allowance.has_room(), "later rounds pay for the batch");
+}
+
+#[test]
+fn a_late_round_alone_delays_no_join() {
+    let now = Instant::now();
+    assert!(starved(false, now).enqueue(Deferrable::Join, &"g".into(), JOIN_WAIT, now).is_none());
 }
 
 /// A pacer whose current round is used up and never ends.

@@ -5,7 +5,7 @@
 
 use crate::{
     errors::RequestError,
-    pacer::{Deferrable, Overloaded, Pacer, STATUS_WAIT, TURN_WAIT},
+    pacer::{Deferrable, JOIN_WAIT, Overloaded, Pacer, STATUS_WAIT, TURN_WAIT},
     raft_group::RaftGroup,
     replica::client_load::WaitingClient,
     state::inner::{Inner, Node},
@@ -33,6 +33,15 @@ fn patience(request: &Request) -> Duration {
     request.budget_ms.map_or(TURN_WAIT, |ms| TURN_WAIT.min(Duration::from_millis(ms) / 3))
 }
 
+/// How long a request waits for the pacer.
+fn turn_patience(work: Deferrable, request: &Request) -> Duration {
+    let budget = request.budget_ms.map(Duration::from_millis);
+    match work {
+        Deferrable::Join => budget.map_or(JOIN_WAIT, |budget| JOIN_WAIT.min(budget * 3 / 4)),
+        _ => patience(request),
+    }
+}
+
 impl Inner {
     /// Waits until this node has CPU time for a client's request, and the shard has room for it.
     /// `is_long_poll`: the response to a Kafka member may wait.
@@ -47,10 +56,15 @@ impl Inner {
         let mut client = load.count(is_long_poll);
         let Some(work) = deferrable_write(&request.command) else { return Ok(client) };
         let refuse = |retry_after_ms| self.overloaded(shard, Overloaded { retry_after_ms });
-        let (began, patience) = (Instant::now(), patience(request));
-        let turn = self.pacer.admit(work, &request.group, patience).await;
-        turn.map_err(|refusal| refuse(refusal.retry_after_ms))?;
-        if !client.take_room(work, began + patience).await {
+        let room_until = Instant::now() + patience(request);
+        // A join has no time to wait on two nodes, and its cost is the leader's.
+        let is_forwarded_join = work == Deferrable::Join
+            && self.leader(RaftGroup::of(shard)).is_some_and(|leader| leader != self.config.node);
+        if !is_forwarded_join {
+            let turn = self.pacer.admit(work, &request.group, turn_patience(work, request)).await;
+            turn.map_err(|refusal| refuse(refusal.retry_after_ms))?;
+        }
+        if !client.take_room(work, room_until).await {
             self.pacer.note_shed(work);
             return Err(refuse(load.ask_to_return(&request.command)));
         }
@@ -63,7 +77,7 @@ impl Inner {
         let read = request.command.is_read().then_some(Deferrable::Read);
         let Some(work) = deferrable_write(&request.command).or(read) else { return Ok(()) };
         let began = self.now();
-        self.pacer.admit(work, &request.group, patience(request)).await?;
+        self.pacer.admit(work, &request.group, turn_patience(work, request)).await?;
         let waited_ms = self.now().saturating_sub(began);
         request.budget_ms = request.budget_ms.map(|ms| ms.saturating_sub(waited_ms));
         Ok(())
