@@ -105,6 +105,11 @@ const PARTS: &[Part] = &[
         run: || runbook::script("exhaust"),
     },
     Part { name: "readers", what: "no read exhausts a node or delays others", run: age::readers },
+    Part {
+        name: "views",
+        what: "no cursor misses a record, and no table has endless lines",
+        run: || runbook::script("views"),
+    },
     Part { name: "overload", what: "workers survive a lack of CPU time", run: age::overload },
     Part { name: "age", what: "memory and disk level off over a year of use", run: age::run },
     Part { name: "grown", what: "upgrade of a cluster that has outgrown 1 GiB", run: age::upgrade },
