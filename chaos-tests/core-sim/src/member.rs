@@ -81,6 +81,8 @@ pub struct HttpMember {
     pub deadline: Ms,
     pub stop_at: Ms,
     pub slow_pct: u64,
+    /// The share of handlers that hang when they are asked to stop.
+    pub hang_pct: u64,
     pub slow_ms: u64,
     pub rebalance_ms: u64,
     pub subscribed: BTreeSet<TopicName>,
@@ -146,6 +148,7 @@ impl HttpMember {
             deadline: 0,
             stop_at: 0,
             slow_pct: 0,
+            hang_pct: 5,
             slow_ms: 0,
             rebalance_ms: 60_000,
             subscribed,

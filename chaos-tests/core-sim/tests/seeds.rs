@@ -30,6 +30,13 @@ fn hand_over_in_the_batch_that_ends_a_pause_has_a_cause() {
 }
 
 #[test]
+fn no_handler_begins_to_hang_after_the_faults_have_ended() {
+    // In this seed, a drain waits for 77 s until a failed start counts as over.
+    let broken = run(1_799_217_191_689_688, 0, false).broken;
+    assert!(broken.is_none(), "{broken:?}");
+}
+
+#[test]
 fn runs_of_one_seed_are_equal() {
     for seed in 0..RUNS / 20 {
         let (a, b) = (run(seed, 0, false), run(seed, 0, true));

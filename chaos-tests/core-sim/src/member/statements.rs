@@ -132,7 +132,7 @@ impl HttpMember {
             if target.get(p) != Some(t) && !s.ends.contains_key(p) {
                 // Some functions hang for longer than a rebalance timeout and a session.
                 let time = match r.below(100) {
-                    0..5 => r.below(30_000),
+                    n if n < self.hang_pct => r.below(30_000),
                     n if n < self.slow_pct => r.below(self.slow_ms),
                     _ => 0,
                 };

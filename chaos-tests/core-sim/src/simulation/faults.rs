@@ -111,6 +111,7 @@ impl Simulation {
         for i in self.live_members() {
             let p = &mut self.processes[i];
             (p.responses_lost_until, p.requests_lost_until, p.paused, p.slow_pct) = (0, 0, 0, 0);
+            p.hang_pct = 0;
             let key = (p.group.clone(), p.id.clone());
             let member = Replicas::newest(&self.replicas)
                 .shard
