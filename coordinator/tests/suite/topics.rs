@@ -273,8 +273,9 @@ fn topic_that_was_deleted_while_unsubscribed_is_revoked_when_the_member_subscrib
             w.declare("t", 1);
         }
         let partition = Partition::new("t", 0);
-        assert!(w.member("a").assigned.contains_key(&partition));
+        let old = w.member("a").assigned[&partition].token;
         subscribe(&mut w, again);
-        assert!(w.member("a").pending.contains_key(&partition), "recreated: {is_recreated}");
+        let token = w.member("a").assigned.get(&partition).map(|grant| grant.token);
+        assert_ne!(token, Some(old), "recreated: {is_recreated}");
     }
 }
