@@ -7,8 +7,8 @@ use crate::messages::{
 };
 use baton_coordinator::{
     command::{
-        Command, CommitError, GroupError, GroupState, KeysCommand, MemberState, OwnerState,
-        Response,
+        Command, CommitError, GroupError, GroupState, KeysCommand, Listing, MemberState,
+        OwnerState, Response,
         classic::{ClassicCode, ClassicCommand, ClassicResponse},
     },
     routes::Selection,
@@ -77,6 +77,7 @@ fn check(level: FeatureLevel) {
         .contains::<GroupRead>()
         .contains::<ShardQuery>()
         .contains::<LagQuery>()
+        .contains::<Listing>()
         .contains::<KeysCommand>()
         .contains::<Selection>()
         .contains::<Setting>();
