@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use baton_security::{BoxStream, ClusterSecret, NodeTls, Resolver, Secret};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use openraft::AsyncRuntime;
 use rand_core::Rng;
 use sha2::Sha256;
