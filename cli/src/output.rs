@@ -125,7 +125,7 @@ pub fn time(at_ms: u64) -> String {
 
 fn format_time(at_ms: u64, zone: jiff::tz::TimeZone, format: &str) -> String {
     let at = jiff::Timestamp::from_millisecond(at_ms as i64).unwrap_or_default();
-    at.to_zoned(zone).strftime(format).to_string()
+    at.to_zoned_datetime(zone).strftime(format).to_string()
 }
 
 /// A time of the last 24 hours without its date, or the date alone.

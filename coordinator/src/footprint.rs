@@ -154,7 +154,7 @@ impl<'a> Part<'a> {
         use ClassicRecord as C;
         let one = |part| [Some(part), None];
         let replaced =
-            |old, new| [Some(Part::Member(old)), Some(Part::Member(new)).filter(|_| old != new)];
+            |old, new| [Some(Part::Member(old)), (old != new).then_some(Part::Member(new))];
         let parts = match record {
             Record::Created
             | Record::Deleted

@@ -123,9 +123,8 @@ impl QuorumContact {
     /// Takes what the leader has added to a heartbeat.
     pub fn receive(&self, statement: &[u8]) {
         let Some((age, voters)) = statement.split_first_chunk() else { return };
-        let voters = voters.chunks_exact(8);
-        let number = |bytes: &[u8]| bytes.iter().fold(0, |n, byte| n << 8 | NodeId::from(*byte));
-        *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = voters.map(number).collect();
+        let voters = voters.as_chunks().0.iter().copied().map(NodeId::from_be_bytes);
+        *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = voters.collect();
         let age = u32::from_be_bytes(*age);
         if age < u32::MAX {
             let at = Instant::now() - Duration::from_millis(age.into());

@@ -281,7 +281,7 @@ impl Guard {
     /// [`progress_timeout`](crate::Builder::progress_timeout).
     pub fn progress(&self) {
         let renew = |last| (last != Nanos::MAX).then(clock::now);
-        let _ = self.cell.progressed.fetch_update(SeqCst, SeqCst, renew);
+        let _ = self.cell.progressed.try_update(SeqCst, SeqCst, renew);
     }
     /// Adds bytes, rows or requests to the partition's load, for the `load` assignor. From
     /// the first call on, the member reports these instead of its CPU time. All members of a group

@@ -109,7 +109,7 @@ impl Meter {
     }
 
     pub fn add(&self, amount: u64) {
-        let _ = self.count.fetch_update(Relaxed, Relaxed, |sum| Some(sum.saturating_add(amount)));
+        let _ = self.count.try_update(Relaxed, Relaxed, |sum| Some(sum.saturating_add(amount)));
     }
 
     /// Returns the rates, and starts the next period.

@@ -67,22 +67,38 @@ macro_rules! name {
         }
     };
 }
-name!(/// A consumer group's id.
-    GroupId);
-name!(/// A member's id, unique in its group.
-    MemberId);
-name!(/// The id a static member keeps across restarts (KIP-345).
-    InstanceId);
-name!(/// A topic's name. Ownership is keyed by it, never by the topic id.
-    TopicName);
-name!(/// The name of a key, unique in its group.
-    KeyName);
-name!(/// A key's configuration for its owner. Empty if the key has none.
-    KeyValue);
-name!(/// The name of a pool of keys, unique in its group.
-    PoolName);
-name!(/// The text that a client commits with an offset. Clones share it, so reads copy nothing.
-    OffsetMetadata);
+name!(
+    /// A consumer group's id.
+    GroupId
+);
+name!(
+    /// A member's id, unique in its group.
+    MemberId
+);
+name!(
+    /// The id a static member keeps across restarts (KIP-345).
+    InstanceId
+);
+name!(
+    /// A topic's name. Ownership is keyed by it, never by the topic id.
+    TopicName
+);
+name!(
+    /// The name of a key, unique in its group.
+    KeyName
+);
+name!(
+    /// A key's configuration for its owner. Empty if the key has none.
+    KeyValue
+);
+name!(
+    /// The name of a pool of keys, unique in its group.
+    PoolName
+);
+name!(
+    /// The text that a client commits with an offset. Clones share it, so reads copy nothing.
+    OffsetMetadata
+);
 
 /// 128 random bits that an HTTP member draws at every process start. They distinguish two processes
 /// with the same member id.

@@ -153,8 +153,8 @@ impl FakeGroup {
     pub(super) fn describe(&self, names: &[String]) -> DescribeGroupsResponse {
         let member = |id: &String| DescribeGroupsResponseDescribedGroupMember {
             member_id: id.clone(),
-            group_instance_id: Some(format!("baton-{:032x}", 1))
-                .filter(|_| self.lock_owner.as_ref() == Some(id)),
+            group_instance_id: (self.lock_owner.as_ref() == Some(id))
+                .then(|| format!("baton-{:032x}", 1)),
             ..Default::default()
         };
         let group = |group_id: &String| DescribeGroupsResponseDescribedGroup {

@@ -69,7 +69,7 @@ async fn run(gateway: Arc<Gateway>, node: Node) {
 /// Tells clients which nodes of Baton they can use, and the node what keeps groups from working.
 /// This has a task of its own, because each broker that hangs keeps the watcher waiting.
 async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
-    for check in 0.. {
+    for check in 0..u64::MAX {
         let cluster = node.cluster();
         gateway.relay.follow(&cluster, gateway.config.listen.port());
         let members = gateway.config.addresses_of(cluster.nodes.iter().map(|n| n.id));

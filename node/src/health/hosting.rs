@@ -53,7 +53,7 @@ impl Inner {
 /// Notes which copies of shards are stuck, and clears a target once a probe gets through to it. Runs
 /// until the node stops.
 pub async fn watch_copies(inner: Arc<Inner>) {
-    for turn in 1_u64.. {
+    for turn in 1..u64::MAX {
         baton_raft::tick::sleep(SAMPLE_INTERVAL).await;
         let copies = sample_copies(&inner);
         lock(&inner.stuck_copies).record(&copies, SAMPLE_INTERVAL.as_millis() as Millis);

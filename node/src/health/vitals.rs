@@ -86,7 +86,7 @@ impl Inner {
 /// Clears a failed write once a large probe gets through. Time alone proves nothing, because a node
 /// that leads no group sends no entries. Runs until the node stops.
 pub async fn probe_after_failed_writes(inner: Arc<Inner>) {
-    for turn in 0.. {
+    for turn in 0..usize::MAX {
         baton_raft::tick::sleep(PROBE_INTERVAL).await;
         let began = inner.now();
         let failed = lock(&inner.work).failed_write(began);

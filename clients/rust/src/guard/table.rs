@@ -164,7 +164,7 @@ impl Table {
         let restart = |last| (last < since).then_some(now);
         let is_stalled = |cell: &Cell| {
             !cell.requests().is_releasing
-                && cell.progressed.fetch_update(SeqCst, SeqCst, restart).is_ok()
+                && cell.progressed.try_update(SeqCst, SeqCst, restart).is_ok()
         };
         let cells = self.cells();
         cells.iter().filter(|(_, c)| is_stalled(c)).map(|(p, c)| self.guard_of(p, c)).collect()

@@ -185,7 +185,7 @@ pub fn sync_phase_timed_out(transition: &mut Transition) {
 fn remove_late(transition: &mut Transition, late: &[MemberId], action: &str) {
     let Some(first) = late.first() else { return };
     let cause = format!("{} did not {action} within the rebalance timeout", list_members(late));
-    transition.add_history(HistoryKind::Expired, cause, Some(first).filter(|_| late.len() == 1));
+    transition.add_history(HistoryKind::Expired, cause, (late.len() == 1).then_some(first));
     for id in late {
         remove(transition, id, ClassicCode::UnknownMemberId);
     }

@@ -196,8 +196,8 @@ impl Lane {
         if waits == Some(true) && request.report_epoch().is_none_or(|epoch| epoch > 0) {
             let _ = timeout(LAST_REPORT_WAIT, self.end_of_takeover()).await;
         }
-        Ok(Some(response)
-            .filter(|_| waits.is_some() && self.members.coordinator() != Coordinator::Baton))
+        let is_upstream = waits.is_some() && self.members.coordinator() != Coordinator::Baton;
+        Ok(is_upstream.then_some(response))
     }
 
     /// Holds a join until the takeover ends. One that its client abandons would become a member that

@@ -31,7 +31,7 @@ fn call(relay: &Relay, request: &str) {
     let (method, rest) = request.split_once(' ').unwrap();
     let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
     let http = HttpClient::new(vec![relay.servers()], &Credentials::default()).unwrap();
-    let body = Some(body.into()).filter(|_| !body.is_empty());
+    let body = (!body.is_empty()).then(|| body.into());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let _ = runtime.block_on(http.call(method.parse().unwrap(), path, body, CALL_TIMEOUT));
 }
