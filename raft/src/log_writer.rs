@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use baton_storage::Disk;
 use baton_storage::wal::{Wal, WalRecord};
 use openraft::storage::IOFlushed;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::failure::NodeFailure;
 use crate::histogram::Histogram;
@@ -28,6 +28,7 @@ use crate::types::TypeConfig;
 mod admission;
 mod order;
 mod space;
+mod tasks;
 
 pub use admission::Admission;
 use admission::{Room, stored_size};
@@ -52,8 +53,13 @@ pub enum WriteCallback {
     Reply(oneshot::Sender<io::Result<()>>),
 }
 
+/// Like `io::Result`, but can be cloned for each write of a commit.
+type WriteResult = Result<(), (io::ErrorKind, String)>;
+/// The callbacks of the writes that one commit has completed.
+type Completed = (Vec<WriteCallback>, WriteResult);
+
 impl WriteCallback {
-    fn complete(self, result: &Result<(), (io::ErrorKind, String)>) {
+    fn complete(self, result: &WriteResult) {
         let result = result.clone().map_err(|(kind, text)| io::Error::new(kind, text));
         match self {
             WriteCallback::Ignore => {}
@@ -155,88 +161,11 @@ impl LogHealth {
 /// Handle of the log writer. Clones share it.
 #[derive(Clone)]
 pub struct LogWriter {
-    #[cfg(not(madsim))]
-    jobs: std::sync::mpsc::Sender<Job>,
-    #[cfg(madsim)]
-    jobs: tokio::sync::mpsc::UnboundedSender<Job>,
+    jobs: mpsc::UnboundedSender<Job>,
     health: Arc<LogHealth>,
 }
 
 impl LogWriter {
-    /// Starts the writer on its own thread, because a sync blocks. A group may pin `pin_segments`
-    /// segments before the current one.
-    #[cfg(not(madsim))]
-    pub fn start<D: Disk>(
-        wal: Wal<D>,
-        pin_segments: u64,
-        failure: Arc<NodeFailure>,
-    ) -> io::Result<LogWriter> {
-        use std::sync::mpsc::RecvTimeoutError;
-        let (jobs, queue) = std::sync::mpsc::channel();
-        let health = Arc::<LogHealth>::default();
-        let mut writer = Writer::new(wal, pin_segments, failure, health.clone());
-        std::thread::Builder::new().name("baton-wal".into()).spawn(move || {
-            loop {
-                let first = match writer.idle_timeout() {
-                    None => queue.recv().map_err(|_| RecvTimeoutError::Disconnected),
-                    Some(d) => queue.recv_timeout(d),
-                };
-                let first = match first {
-                    Err(RecvTimeoutError::Disconnected) => return,
-                    Err(RecvTimeoutError::Timeout) => None,
-                    Ok(job) => Some(job),
-                };
-                if writer.write_batch(first, || queue.try_recv().ok()).is_break() {
-                    return;
-                }
-            }
-        })?;
-        Ok(LogWriter { jobs, health })
-    }
-
-    /// Starts the writer as a task, because a simulation has no threads. A sync takes a random
-    /// time.
-    #[cfg(madsim)]
-    pub fn start<D: Disk>(
-        wal: Wal<D>,
-        pin_segments: u64,
-        failure: Arc<NodeFailure>,
-    ) -> io::Result<LogWriter> {
-        use madsim::rand::Rng;
-        let (jobs, mut queue) = tokio::sync::mpsc::unbounded_channel();
-        let health = Arc::<LogHealth>::default();
-        let mut writer = Writer::new(wal, pin_segments, failure, health.clone());
-        tokio::spawn(async move {
-            loop {
-                let first = match writer.idle_timeout() {
-                    None => queue.recv().await,
-                    Some(d) => match tokio::time::timeout(d, queue.recv()).await {
-                        Ok(job) => job,
-                        Err(_) => {
-                            let _ = writer.write_batch(None, || None);
-                            continue;
-                        }
-                    },
-                };
-                let Some(first) = first else { return };
-                let slow = madsim::rand::thread_rng().gen_bool(0.02);
-                let us = if slow {
-                    madsim::rand::thread_rng().gen_range(5_000..60_000)
-                } else {
-                    madsim::rand::thread_rng().gen_range(200..3_000)
-                };
-                // What arrives during the sync waits for the next one.
-                let mut batch = 0..queue.len();
-                tokio::time::sleep(Duration::from_micros(us) + crate::faults::slow_disk()).await;
-                let more = || batch.next().and_then(|_| queue.try_recv().ok());
-                if writer.write_batch(Some(first), more).is_break() {
-                    return;
-                }
-            }
-        });
-        Ok(LogWriter { jobs, health })
-    }
-
     /// Submits records of one group. Without records, `done` reports that earlier records are
     /// durable.
     pub fn submit(
@@ -286,6 +215,7 @@ struct Writer<D: Disk> {
     failed: Option<(io::ErrorKind, String)>,
     failure: Arc<NodeFailure>,
     health: Arc<LogHealth>,
+    completed: mpsc::UnboundedSender<Completed>,
     /// Dropped after `wal`, so that the files are closed when the caller of `stop` is notified.
     stopped: Option<oneshot::Sender<()>>,
 }
@@ -296,6 +226,7 @@ impl<D: Disk> Writer<D> {
         pin_segments: u64,
         failure: Arc<NodeFailure>,
         health: Arc<LogHealth>,
+        completed: mpsc::UnboundedSender<Completed>,
     ) -> Self {
         health.bytes.store(wal.bytes(), Ordering::Release);
         health.room.set_free(wal.room_for_entries());
@@ -310,6 +241,7 @@ impl<D: Disk> Writer<D> {
             failed: None,
             failure,
             health,
+            completed,
             stopped: None,
         };
         writer.note_location();
@@ -332,28 +264,22 @@ impl<D: Disk> Writer<D> {
         }
     }
 
-    /// Commits stalled writes, then `first` and all jobs that are waiting.
-    fn write_batch(
-        &mut self,
-        first: Option<Job>,
-        mut more: impl FnMut() -> Option<Job>,
-    ) -> ControlFlow<()> {
+    /// Commits stalled writes, then `jobs`.
+    fn write_batch(&mut self, jobs: impl IntoIterator<Item = Job>) -> ControlFlow<()> {
         let (mut work, mut stop, mut requested) =
             (std::mem::take(&mut self.stalled), None, Vec::new());
         work.append(&mut self.take_waiting());
-        let mut next = first;
-        while let Some(job) = next.take() {
+        for job in jobs {
             match job {
                 Job::Write(mut w) => {
                     self.order.note_received(&mut w);
                     work.extend(self.hold_if_short(w));
-                    next = more();
                 }
-                Job::Positions(tx) => {
-                    requested.push(tx);
-                    next = more();
+                Job::Positions(tx) => requested.push(tx),
+                Job::Stop(tx) => {
+                    stop = Some(tx);
+                    break;
                 }
-                Job::Stop(tx) => stop = Some(tx),
             }
         }
         let mut bytes = 0;
@@ -365,7 +291,7 @@ impl<D: Disk> Writer<D> {
             }
             bytes += taken;
             match self.try_commit(&work[..count]) {
-                Some(result) => self.complete(work.drain(..count).collect(), &result),
+                Some(result) => self.complete(work.drain(..count).collect(), result),
                 None => self.stalled = self.commit_what_fits(std::mem::take(&mut work)),
             }
         }
@@ -392,8 +318,9 @@ impl<D: Disk> Writer<D> {
                 "the disk is full and the node is stopping: the entry is not in the log"
                     .to_string(),
             ));
-            let waiting = self.stalled.drain(..).chain(self.space.waiting.drain(..));
-            waiting.for_each(|w| w.done.complete(&end));
+            let mut waiting = std::mem::take(&mut self.stalled);
+            waiting.append(&mut self.space.waiting);
+            self.report(waiting, end);
             self.stopped = stop;
             return ControlFlow::Break(());
         }
@@ -401,14 +328,22 @@ impl<D: Disk> Writer<D> {
     }
 
     /// Tells the callers the result of their writes.
-    fn complete(&mut self, batch: Vec<Write>, result: &Result<(), (io::ErrorKind, String)>) {
+    fn complete(&mut self, batch: Vec<Write>, result: WriteResult) {
         crate::failpoint_sync!(
             "records durable, nobody told",
             batch.first().map_or(0, |w| w.group)
         );
-        for write in batch {
-            self.order.note_completed(&write);
-            write.done.complete(result);
+        batch.iter().for_each(|write| self.order.note_completed(write));
+        self.report(batch, result);
+    }
+
+    fn report(&self, batch: Vec<Write>, result: WriteResult) {
+        let callbacks = batch.into_iter().map(|write| write.done);
+        let callbacks: Vec<_> =
+            callbacks.filter(|done| !matches!(done, WriteCallback::Ignore)).collect();
+        if !callbacks.is_empty() {
+            // A closed channel means that the node has stopped.
+            let _ = self.completed.send((callbacks, result));
         }
     }
 
@@ -431,14 +366,14 @@ impl<D: Disk> Writer<D> {
             }
         }
         match self.try_commit(&ready) {
-            Some(result) => self.complete(ready, &result),
+            Some(result) => self.complete(ready, result),
             None => drop(rest.splice(..0, ready)),
         }
         rest
     }
 
     /// Returns `None` if the disk is full. Nothing was written then.
-    fn try_commit(&mut self, batch: &[Write]) -> Option<Result<(), (io::ErrorKind, String)>> {
+    fn try_commit(&mut self, batch: &[Write]) -> Option<WriteResult> {
         let records: Vec<WalRecord> =
             batch.iter().flat_map(|w| w.records.iter().cloned()).collect();
         if self.failed.is_none() && !records.is_empty() {

@@ -153,7 +153,9 @@ impl RaftNode {
             .await?
             .map_err(|e| RaftStartError::Listen(config.listen.clone(), e))?;
         let failure = Arc::<NodeFailure>::default();
-        let writer = LogWriter::start(wal, config.pin_segments, failure.clone())?;
+        let (pin_segments, failed) = (config.pin_segments, failure.clone());
+        let start_writer = async move { LogWriter::start(wal, pin_segments, failed) };
+        let writer = thread.executor.run(start_writer).await??;
         let restore_guard = RestoreGuard::new(checkpoints.ident(), writer.clone(), failure.clone())
             .with_store(config.refusal_store.clone());
         let identity = LocalIdentity::of(&config, restore_guard.clone());

@@ -76,6 +76,8 @@ pub struct StateMachineAdapter {
 
 /// Maximum number of entries that are passed to `executor` together.
 const APPLY_BATCH: usize = 64;
+/// After applying entries for this long, a task lets others run.
+const APPLY_SLICE: Duration = Duration::from_millis(1);
 /// How often to check whether the last snapshot is complete.
 const CLOSE_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -218,6 +220,7 @@ impl StateMachineAdapter {
 /// The work behind the requests of openraft.
 impl StateMachineAdapter {
     async fn apply_batch(self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let mut yielded = tokio::time::Instant::now();
         for (entry, responder) in entries {
             #[cfg(madsim)]
             crate::faults::delay_apply(self.group).await;
@@ -246,9 +249,10 @@ impl StateMachineAdapter {
             if let Some(responder) = responder {
                 responder.send(Payload::new(reply.into()));
             }
-            // Each entry may take long. Other tasks run in between.
-            #[cfg(not(madsim))]
-            tokio::task::yield_now().await;
+            if yielded.elapsed() >= APPLY_SLICE {
+                tokio::task::yield_now().await;
+                yielded = tokio::time::Instant::now();
+            }
         }
         Ok(())
     }
