@@ -31,6 +31,8 @@ pub struct NodeConfig {
     /// The number of shards, 1 to 256. It can never change.
     pub shards: u16,
     pub limits: Limits,
+    /// Up to this many concurrent commits never wait for a round. At least 1.
+    pub commits_without_rounds: usize,
     /// How many bytes of state this node accepts, see [`state_budget`].
     pub state_budget: u64,
     /// How many bytes of history this node keeps, see [`history_budget`].
@@ -72,6 +74,7 @@ impl Default for NodeConfig {
             place_shards: true,
             shards: 8,
             limits: Limits::default(),
+            commits_without_rounds: 4,
             state_budget: state_budget(8 << 30),
             history_budget: history_budget(8 << 30),
             keeps_history_until_ms: 0,

@@ -305,8 +305,7 @@ fn add_shards(samples: &mut Samples, inner: &Inner) -> Result {
         "Shards that have stopped on this node because it cannot apply a log entry.",
         stopped,
     )?;
-    let queues = inner.shards.iter().filter_map(|shard| lock(&shard.requests).clone());
-    queued += queues.map(|queue| queue.max_capacity() - queue.capacity()).sum::<usize>();
+    queued += inner.shards.iter().map(|shard| shard.queue.count_waiting()).sum::<usize>();
     samples.gauge(
         "baton_queued_requests",
         "Requests queued for the shards that this node leads.",

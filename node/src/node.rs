@@ -83,10 +83,9 @@ impl Node {
     pub fn connection_ended(&self, group: GroupId, member: MemberId, silent_for: Duration) {
         let shard = shard_of(&group, self.0.config.shards);
         let heard_at = self.0.now().saturating_sub(silent_for.as_millis() as Millis);
-        if let Some(queue) = lock(&self.0.shards[usize::from(shard)].requests).clone() {
-            // If the queue is full, the session expires at the usual time.
-            let _ = queue.try_send(ShardMessage::ConnectionEnded { group, member, heard_at });
-        }
+        // If the queue is full, the session expires at the usual time.
+        let queue = &self.0.shards[usize::from(shard)].queue;
+        queue.send(ShardMessage::ConnectionEnded { group, member, heard_at });
     }
 
     /// Executes the heartbeat of a Kafka member. If this node leads the group, it delays the
@@ -337,6 +336,7 @@ impl Node {
             for t in lock(&self.0.tasks).drain(..) {
                 t.abort();
             }
+            self.0.shards.iter().for_each(|shard| shard.queue.close());
             if let Some(raft) = self.0.raft.get() {
                 raft.shutdown().await;
             }

@@ -8,5 +8,6 @@ pub mod driver;
 pub mod history;
 pub mod latency;
 pub mod queue;
+pub mod rounds;
 pub mod state_machine;
 pub mod step_time;

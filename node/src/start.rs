@@ -100,6 +100,8 @@ fn run(
         }
         inner.formed.store(true, Ordering::Release);
         inner.await_peer_clocks();
+        inner.spawn(inner.rounds.clone().watch_deadlines());
+        lock(&inner.tasks).push(raft.spawn(Box::pin(inner.rounds.clone().run_proposals())));
         inner.shards.iter().for_each(|shard| inner.start_driver(shard));
         inner.spawn(bootstrap::initialize_groups(inner.clone()));
         inner.spawn(bootstrap::register(inner.clone()));

@@ -8,6 +8,8 @@ mod callers;
 mod decided;
 mod leadership;
 mod lease_check;
+mod proposal_check;
+mod proposals;
 mod reconnection;
 
 use crate::{
@@ -16,7 +18,8 @@ use crate::{
     pacer::Pacer,
     replica::{
         budget::NodeBudget,
-        queue::{Outcome, ShardMessage, ShardRequest},
+        queue::{Outcome, QUEUE_CAPACITY, ShardMessage, ShardRequest},
+        rounds::Rounds,
         state_machine::{SharedMetadata, SharedShard},
     },
 };
@@ -34,18 +37,18 @@ use baton_raft::{
 };
 use callers::Caller;
 use decided::Decided;
+use proposal_check::ProposalCheck;
+use proposals::Proposals;
 use reconnection::Reconnection;
 use std::{
     collections::BTreeMap,
     future::Future,
     pin::{Pin, pin},
-    sync::{Arc, atomic::AtomicU64},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{sync::mpsc, time::Instant};
 
-/// Requests that can wait for the driver of one shard.
-pub const QUEUE_CAPACITY: usize = 4_096;
 /// How soon a failed catch-up or lease check is retried.
 const RETRY_MS: Millis = 50;
 const CALLER_SWEEP_INTERVAL_MS: Millis = 1_000;
@@ -55,15 +58,6 @@ struct DecidedResponse {
     ticket: Ticket,
     term: Term,
     result: Result<Response, GroupError>,
-}
-
-/// Log entries that this node has proposed for a shard.
-#[derive(Default)]
-struct Proposals {
-    /// Proposals without a result.
-    pending: AtomicU64,
-    /// The newest term in which a proposal has failed.
-    failed_term: AtomicU64,
 }
 
 /// What the loop of the driver reacts to.
@@ -102,6 +96,9 @@ pub struct ShardDriver {
     group: GroupHandle,
     clock: Clock,
     pacer: Pacer,
+    rounds: Arc<Rounds>,
+    /// The round that waits for the end of this step.
+    round: Option<u64>,
 
     requests: mpsc::Receiver<ShardMessage>,
     /// Requests that arrived while this node prepares to serve a new term.
@@ -114,6 +111,8 @@ pub struct ShardDriver {
     callers_swept: Millis,
 
     proposals: Arc<Proposals>,
+    /// The lease check that went with the last proposal of offsets.
+    proposal_check: Option<ProposalCheck>,
     /// Responses for the next lease check.
     decided: Decided<DecidedResponse>,
 
@@ -145,6 +144,7 @@ pub struct ShardDriver {
 }
 
 impl ShardDriver {
+    /// Takes over the shard's queue from an earlier driver.
     pub fn new(
         config: &NodeConfig,
         shared: Arc<SharedShard>,
@@ -152,8 +152,9 @@ impl ShardDriver {
         budget: Arc<NodeBudget>,
         group: GroupHandle,
         pacer: Pacer,
-        requests: mpsc::Receiver<ShardMessage>,
+        rounds: Arc<Rounds>,
     ) -> ShardDriver {
+        let requests = shared.queue.open();
         let now = config.clock.now().mono_ms;
         let batch = shared.shard().limits().step_responses;
         ShardDriver {
@@ -166,6 +167,8 @@ impl ShardDriver {
             group,
             clock: config.clock.clone(),
             pacer,
+            rounds,
+            round: None,
             requests,
             early_requests: Vec::new(),
             callers: BTreeMap::new(),
@@ -174,6 +177,7 @@ impl ShardDriver {
             last_ticket: 0,
             callers_swept: now,
             proposals: Arc::default(),
+            proposal_check: None,
             decided: Decided::new(batch),
             lease_check: None,
             checked_responses: Vec::new(),
@@ -218,8 +222,10 @@ impl ShardDriver {
                 request = self.requests.recv() => {
                     let Some(request) = request else { return };
                     // Requests that arrive at the same time share one lease check, which costs more
-                    // than a request.
-                    tokio::task::yield_now().await;
+                    // than a request. A round has gathered its requests already.
+                    if !matches!(request, ShardMessage::Round(_)) {
+                        tokio::task::yield_now().await;
+                    }
                     Event::Requested(request)
                 }
                 () = self.shared.wake.notified() => Event::Woken,
@@ -254,7 +260,11 @@ impl ShardDriver {
                 self.handle_message(message, now);
             }
         }
-        self.run_shard(now) || must_yield
+        let has_more = self.run_shard(now);
+        if let Some(round) = self.round.take() {
+            self.rounds.end_step(round);
+        }
+        has_more || must_yield
     }
 
     /// How long the loop may sleep.
@@ -274,10 +284,11 @@ impl ShardDriver {
     }
 
     fn handle_message(&mut self, message: ShardMessage, now: Now) {
-        if self.catch_up.is_some() && self.early_requests.len() < QUEUE_CAPACITY {
-            return self.early_requests.push(message);
-        }
         match message {
+            ShardMessage::Round(round) => self.round = Some(round),
+            _ if self.catch_up.is_some() && self.early_requests.len() < QUEUE_CAPACITY => {
+                self.early_requests.push(message)
+            }
             ShardMessage::Request(request) => self.handle_request(request, now),
             ShardMessage::Release { group, member } => {
                 self.shared.shard().release(&group, &member, now)

@@ -18,7 +18,7 @@ use crate::{
         client_load::ClientLoad,
         history::{History, Sizes},
         latency::ShardLatency,
-        queue::ShardMessage,
+        queue::ShardQueue,
         step_time::LongestStep,
     },
 };
@@ -77,8 +77,7 @@ pub struct SharedShard {
     pub job_turns: [tokio::sync::Mutex<()>; JobKind::COUNT],
     /// The term in which the leader of the shard reports that this node has no vote in it, or 0.
     pub moved_in: AtomicU64,
-    /// The queue of the driver. None until the node has started.
-    pub requests: Mutex<Option<mpsc::Sender<ShardMessage>>>,
+    pub queue: ShardQueue,
 }
 
 /// A successful lease check.
@@ -113,7 +112,7 @@ impl SharedShard {
             groups: AtomicU64::new(0),
             job_turns: Default::default(),
             moved_in: AtomicU64::new(0),
-            requests: Mutex::default(),
+            queue: ShardQueue::default(),
         })
     }
 
@@ -336,7 +335,14 @@ impl StateMachine for ShardStateMachine {
     fn on_applied(&mut self, index: u64, _term: u64) {
         lock(&self.shared.checksums).note_applied(index, !self.unapplied.is_empty());
         self.shared.applied.store(index, Ordering::Release);
-        self.shared.wake.notify_one();
+        let shard = self.shared.shard();
+        self.shared.publish_bytes(&shard);
+        // The driver of a follower has nothing to do.
+        let has_work = shard.leading_term().is_some() || shard.has_ready_action();
+        drop(shard);
+        if has_work {
+            self.shared.wake.notify_one();
+        }
     }
 }
 

@@ -69,10 +69,8 @@ impl Inner {
     /// Passes the notice to the shard, which ignores it unless this node leads it.
     pub fn poll_aborted(&self, aborted: AbortedPoll) {
         let shard = &self.shards[usize::from(shard_of(&aborted.group, self.config.shards))];
-        if !self.has_just_resumed()
-            && let Some(queue) = lock(&shard.requests).clone()
-        {
-            let _ = queue.try_send(ShardMessage::PollAborted(aborted));
+        if !self.has_just_resumed() {
+            shard.queue.send(ShardMessage::PollAborted(aborted));
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     raft_group::RaftGroup,
     replica::{
         history::{Selected, Selection},
-        queue::{DecidedOutcome, Outcome, ShardMessage, ShardRequest},
+        queue::{DecidedOutcome, Outcome, ShardMessage, ShardQueue, ShardRequest},
         state_machine::LeaseCheck,
     },
     state::inner::Inner,
@@ -21,10 +21,7 @@ use baton_coordinator::{
 };
 use baton_raft::NodeId;
 use std::time::Duration;
-use tokio::sync::{
-    mpsc::{self, error::TrySendError},
-    oneshot, watch,
-};
+use tokio::sync::{oneshot, watch};
 
 /// How long the response to the heartbeat of a Kafka member may wait.
 #[derive(Clone, Debug)]
@@ -129,9 +126,6 @@ impl Inner {
         wait: Duration,
         long_poll: Option<LongPoll>,
     ) -> DecidedOutcome {
-        let Some(queue) = lock(&self.shards[usize::from(shard)].requests).clone() else {
-            return Outcome::NotExecuted("this node is starting".into()).into();
-        };
         let history = match &request.command {
             Command::History { since, key, until } => Some((
                 request.group.clone(),
@@ -144,19 +138,16 @@ impl Inner {
         let wait_ms = release.as_ref().map_or(request.command.wait_ms(), |(_, poll)| poll.for_ms);
         let (reply, response) = oneshot::channel();
         let queued = ShardRequest { request, arrived: self.now(), wait_ms, reply };
-        if let Err(e) = queue.try_send(ShardMessage::Request(queued)) {
-            let reason = match e {
-                TrySendError::Full(_) => "the shard's request queue is full",
-                TrySendError::Closed(_) => "this node is stopping",
-            };
-            return Outcome::NotExecuted(reason.into()).into();
-        }
-        let response = wait_or_release(response, release, queue);
+        let waiting = self.rounds.submit(shard, queued);
+        let response = wait_or_release(response, release, &self.shards[usize::from(shard)].queue);
         let mut decided = match tokio::time::timeout(wait, response).await {
             Ok(Ok(decided)) => decided,
             Ok(Err(_)) => Outcome::unknown("this node is stopping").into(),
             Err(_) => Outcome::unknown(self.describe_timeout(shard)).into(),
         };
+        if let Some(commit) = waiting {
+            commit.finish();
+        }
         if let Outcome::Done(Ok(Response::HistoryAt { first, next })) = decided.outcome
             && let Some((group, selection)) = history
         {
@@ -269,7 +260,7 @@ impl Inner {
 async fn wait_or_release(
     mut response: oneshot::Receiver<DecidedOutcome>,
     waiting: Option<((GroupId, MemberId), LongPoll)>,
-    queue: mpsc::Sender<ShardMessage>,
+    queue: &ShardQueue,
 ) -> Result<DecidedOutcome, oneshot::error::RecvError> {
     if let Some(((group, member), mut long_poll)) = waiting {
         let is_over = async { long_poll.is_over.wait_for(|is_over| *is_over).await.map(|_| ()) };
@@ -277,8 +268,7 @@ async fn wait_or_release(
             decided = &mut response => return decided,
             Ok(()) = is_over => {}
         }
-        // If the queue is closed, the response reports that.
-        let _ = queue.send(ShardMessage::Release { group, member }).await;
+        queue.send_when_free(ShardMessage::Release { group, member }).await;
     }
     response.await
 }

@@ -11,7 +11,8 @@ use crate::{
         budget::NodeBudget,
         checksums::{Checksums, Standing},
         client_load::ClientLoad,
-        driver::{QUEUE_CAPACITY, ShardDriver},
+        driver::ShardDriver,
+        rounds::Rounds,
         state_machine::{SharedMetadata, SharedShard},
     },
     state::{
@@ -109,6 +110,7 @@ pub struct Inner {
     pub problems: Mutex<Vec<ClusterProblem>>,
     pub profile: Mutex<NodeProfile>,
     pub pacer: Pacer,
+    pub rounds: Arc<Rounds>,
     pub lag: LagCache,
     pub served_routes: ServedRoutes,
     /// The number of long polls that were given an id.
@@ -131,6 +133,7 @@ impl Inner {
             group_problems: tokio::sync::Mutex::default(),
             troubled_groups: Mutex::default(),
             budget: NodeBudget::new(config.state_budget, meta.clone(), shards.clone()),
+            rounds: Rounds::new(shards.clone(), config.commits_without_rounds),
             meta,
             meta_tickets: tokio::sync::Mutex::default(),
             shards,
@@ -287,7 +290,6 @@ impl Inner {
     /// Starts the driver of a shard. An earlier one ends, because its queue is closed.
     pub fn start_driver(&self, shard: &Arc<SharedShard>) {
         let Some(group) = self.group(RaftGroup::of(shard.id)) else { return };
-        let (sender, requests) = mpsc::channel(QUEUE_CAPACITY);
         let driver = ShardDriver::new(
             &self.config,
             shard.clone(),
@@ -295,9 +297,8 @@ impl Inner {
             self.budget.clone(),
             group,
             self.pacer.clone(),
-            requests,
+            self.rounds.clone(),
         );
-        *lock(&shard.requests) = Some(sender);
         self.spawn(driver.run());
     }
 }

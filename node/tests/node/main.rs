@@ -13,6 +13,7 @@ mod faults;
 mod long_polls;
 mod old_age;
 mod one_node;
+mod order;
 mod placement;
 mod readiness;
 mod restart;

@@ -200,7 +200,7 @@ const NODE_LAYERS: Layers = &[
 const REPLICA_LAYERS: Layers = &[
     &["changes", "checksums", "client_load", "history", "latency", "queue", "step_time"],
     &["state_machine"],
-    &["budget"],
+    &["budget", "rounds"],
     &["driver"],
 ];
 

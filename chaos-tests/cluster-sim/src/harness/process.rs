@@ -29,6 +29,8 @@ pub fn node_config(id: u64, cluster: &Cluster) -> NodeConfig {
         peers: peers.into_iter().map(|n| (n, cluster.peer(n))).collect(),
         shards: cluster.plan.shards,
         limits: crate::plan::limits_of(id),
+        // Few simulated commits are concurrent.
+        commits_without_rounds: 1,
         raft,
         directory: directory.unwrap_or(u128::from(id) << 64 | 0xd1),
         segment_bytes: 1 << 16,

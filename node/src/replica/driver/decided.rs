@@ -36,6 +36,10 @@ impl<T> Decided<T> {
         self.backlogs.entry(group.clone()).or_default().insert((expected, self.pushed), response);
     }
 
+    pub fn batch_size(&self) -> usize {
+        self.batch
+    }
+
     pub fn is_empty(&self) -> bool {
         self.first.is_empty() && !self.has_backlog()
     }

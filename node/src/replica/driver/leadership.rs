@@ -56,6 +56,7 @@ impl ShardDriver {
     fn step_down(&mut self, now: Now) {
         self.shared.shard().step_down();
         *lock(&self.shared.lease) = None;
+        self.proposal_check = None;
         self.end_long_polls();
         while self.run_actions(now) {}
         self.lease_check = None;

@@ -61,6 +61,7 @@ impl ShardDriver {
             transfers: self.transfers_before,
         });
         let Some(term) = term else {
+            self.proposal_check = None;
             // If the process was suspended, the check was due before it began.
             let due = self.check_began.min(self.check_succeeded + TICK_MS);
             self.lapsed_at = leading.and(self.lapsed_at.or(Some(due)));

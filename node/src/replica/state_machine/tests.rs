@@ -45,12 +45,25 @@ async fn woken(n: &Notify) -> bool {
 }
 
 #[tokio::test]
-async fn entry_of_an_earlier_term_has_no_effect() {
+async fn entry_wakes_only_the_driver_of_a_leader() {
     let (shared, mut machine) = shard();
     machine.apply(1, 3, &created("a", 0, 3));
-    assert!(!woken(&shared.wake).await);
     machine.on_applied(1, 3);
+    assert!(!woken(&shared.wake).await);
+    assert_eq!(shared.groups.load(Ordering::Relaxed), 1);
+
+    shared.shard().lead(1, 3, crate::clock::Clock::system().now());
+    machine.apply(2, 3, &created("b", 1, 3));
+    assert!(!woken(&shared.wake).await);
+    machine.on_applied(2, 3);
     assert!(woken(&shared.wake).await);
+}
+
+#[test]
+fn entry_of_an_earlier_term_has_no_effect() {
+    let (shared, mut machine) = shard();
+    machine.apply(1, 3, &created("a", 0, 3));
+    machine.on_applied(1, 3);
     machine.apply(2, 4, &created("late", 1, 3));
     machine.apply(3, 4, &created("b", 1, 4));
     machine.on_applied(3, 4);
