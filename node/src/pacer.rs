@@ -1,14 +1,14 @@
 //! Paces the work that no lease depends on, so that Raft and heartbeats always find CPU time.
 //!
-//! New connections, joins, commits and reads are admitted in rounds, each with an allowance. A
-//! round ends when its timer has fired and its task has passed through the run queue. If that
+//! New connections, joins, commits and reads are admitted in periods, each with an allowance. A
+//! period ends when its timer has fired and its task has passed through the run queue. If that
 //! happens late, the node is short of CPU time, whether its own threads are busy, a cgroup
 //! throttles it or a neighbor crowds it out. The node then rests, and the next allowance is smaller.
 //!
 //! Waiting costs no CPU time, and slows down every client that awaits its responses. A request is
 //! refused only if no turn comes while its client still has time to receive the refusal.
 //!
-//! A starved node admits so few joins in a round that each would need its own log entry and cause
+//! A starved node admits so few joins in a period that each would need its own log entry and cause
 //! its own rebalance. It therefore gathers them for as long as they can wait, and admits a batch.
 
 mod allowance;
@@ -72,7 +72,7 @@ impl Deferrable {
         }
     }
 
-    /// The approximate CPU time, in commits of one offset. The rounds make up for errors.
+    /// The approximate CPU time, in commits of one offset. The periods make up for errors.
     pub(crate) fn cost(self) -> usize {
         match self {
             Deferrable::Join | Deferrable::Status => 4,
@@ -97,8 +97,8 @@ pub struct Pacer(Arc<Mutex<State>>);
 struct State {
     allowance: Allowance,
     queues: Queues,
-    /// The task that ends the rounds is running. An idle node needs none.
-    has_rounds: bool,
+    /// The task that ends the periods is running. An idle node needs none.
+    has_periods: bool,
     shed: [u64; Deferrable::KINDS.len()],
     shed_at: Option<Instant>,
     /// When a connection or a join last had to wait on a strained node.
@@ -137,14 +137,14 @@ impl State {
             self.member_waited_at = Some(now);
         }
         if is_join {
-            // The round that admits the batch can end late.
+            // The period that admits the batch can end late.
             let due_at = now + patience * 3 / 4;
             self.joins_due_at = Some(self.joins_due_at.map_or(due_at, |at| at.min(due_at)));
         }
         Some(self.queues.push(work, group))
     }
 
-    /// Admits the work of a round that begins now.
+    /// Admits the work of a period that begins now.
     fn admit_waiting(&mut self, now: Instant) {
         let gathers_joins = self.gathers_joins(now);
         let is_batch_due = self.joins_due_at.take_if(|at| *at <= now).is_some();
@@ -232,7 +232,7 @@ impl Pacer {
         self.is_shedding() && waited_at.is_some_and(|at| at.elapsed() < RETRY_AFTER)
     }
 
-    /// Whether a round has ended late recently. Otherwise a turn comes within a few rounds.
+    /// Whether a period has ended late recently. Otherwise a turn comes within a few periods.
     pub fn is_strained(&self) -> bool {
         lock(&self.0).allowance.is_strained(Instant::now())
     }
@@ -245,28 +245,28 @@ impl Pacer {
     fn enqueue(&self, work: Deferrable, group: &GroupId, patience: Duration) -> Option<Turn> {
         let mut state = lock(&self.0);
         let turn = state.enqueue(work, group, patience, Instant::now());
-        if !state.has_rounds && state.allowance.is_scarce() {
-            state.has_rounds = true;
-            tokio::spawn(self.clone().run_rounds());
+        if !state.has_periods && state.allowance.is_scarce() {
+            state.has_periods = true;
+            tokio::spawn(self.clone().run_periods());
         }
         turn
     }
 
-    async fn run_rounds(self) {
+    async fn run_periods(self) {
         let mut began = Instant::now();
         loop {
-            let round = lock(&self.0).allowance.round();
-            tokio::time::sleep_until(began + round).await;
+            let period = lock(&self.0).allowance.period();
+            tokio::time::sleep_until(began + period).await;
             // A timer's task can overtake the run queue.
             tokio::task::yield_now().await;
             let now = Instant::now();
             let state = &mut *lock(&self.0);
-            let was_needed = state.allowance.end_round(now - began, now);
+            let was_needed = state.allowance.end_period(now - began, now);
             began = now;
             state.admit_waiting(now);
             // Work waits only if the allowance is scarce or the node is strained.
             if !was_needed && !state.allowance.is_scarce() {
-                state.has_rounds = false;
+                state.has_periods = false;
                 return;
             }
         }

@@ -1,29 +1,29 @@
-//! How much work a round admits. Like TCP's congestion window, the amount doubles until a round
+//! How much work a period admits. Like TCP's congestion window, the amount doubles until a period
 //! ends late, is then cut, and grows slowly for a while.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-const ROUND: Duration = Duration::from_millis(10);
-/// While the node is strained, longer rounds let more joins and commits share a log entry.
-const STRAINED_ROUND: Duration = Duration::from_millis(100);
-/// A round that ends later than this is late. A leader's lease needs round trips of at most 240 ms,
+const PERIOD: Duration = Duration::from_millis(10);
+/// While the node is strained, longer periods let more joins and commits share a log entry.
+const STRAINED_PERIOD: Duration = Duration::from_millis(100);
+/// A period that overruns by more is late. A leader's lease needs round trips of at most 240 ms,
 /// and each of them waits for CPU time several times.
 const DELAY_MAX: Duration = Duration::from_millis(50);
-/// The allowance of an idle node, and about what one core does in a round.
+/// The allowance of an idle node, and about what one core does in a period.
 const INITIAL: usize = 64;
-/// Work continues even if every round is late: at least this much after the longest rest.
+/// Work continues even if every period is late: at least this much after the longest rest.
 const MIN: usize = 12;
 const REST_MAX: Duration = Duration::from_millis(200);
-/// How long a node is strained after a late round.
+/// How long a node is strained after a late period.
 const STRAINED_FOR: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub struct Allowance {
     limit: usize,
-    /// The last work of a round can exceed the limit. The next round pays for that.
+    /// The last work of a period can exceed the limit. The next period pays for that.
     spent: usize,
-    round: Duration,
+    period: Duration,
     late_at: Option<Instant>,
     /// After a delay, nothing is admitted for as long again. Raft catches up in that time.
     rest: Option<Rest>,
@@ -36,7 +36,7 @@ struct Rest {
     until: Instant,
 }
 
-/// What the rounds of about the last second have admitted, and how long they took.
+/// What the periods of about the last second have admitted, and how long they took.
 #[derive(Debug, Default)]
 struct Pace {
     cost: f64,
@@ -58,26 +58,26 @@ impl Pace {
 impl Default for Allowance {
     fn default() -> Allowance {
         let pace = Pace::default();
-        Allowance { limit: INITIAL, spent: 0, round: ROUND, late_at: None, rest: None, pace }
+        Allowance { limit: INITIAL, spent: 0, period: PERIOD, late_at: None, rest: None, pace }
     }
 }
 
 impl Allowance {
-    /// The planned length of the current round.
-    pub fn round(&self) -> Duration {
-        self.round
+    /// The planned length of the current period.
+    pub fn period(&self) -> Duration {
+        self.period
     }
 
     pub fn has_room(&self) -> bool {
         self.rest.is_none() && self.spent < self.limit
     }
 
-    /// Whether a batch may take more. It can exceed the limit, and later rounds pay for that.
+    /// Whether a batch may take more. It can exceed the limit, and later periods pay for that.
     pub fn has_credit(&self) -> bool {
         self.spent < INITIAL
     }
 
-    /// Whether work may soon have to wait for the next round.
+    /// Whether work may soon have to wait for the next period.
     pub fn is_scarce(&self) -> bool {
         self.rest.is_some() || 2 * self.spent >= self.limit
     }
@@ -100,13 +100,13 @@ impl Allowance {
         Duration::from_secs_f64(cost as f64 * self.pace.seconds / self.pace.cost.max(1.0))
     }
 
-    /// Starts the next round. Returns false if the rounds can pause until the allowance is scarce.
-    pub fn end_round(&mut self, took: Duration, now: Instant) -> bool {
+    /// Starts the next period. Returns false if none is needed until the allowance is scarce.
+    pub fn end_period(&mut self, took: Duration, now: Instant) -> bool {
         let (spent, was_scarce) = (self.spent, self.is_scarce());
         let paid = if self.rest.is_some() { 0 } else { spent.min(self.limit) };
         self.spent -= paid;
         self.pace.record(paid, took);
-        let delay = took.saturating_sub(self.round);
+        let delay = took.saturating_sub(self.period);
         if delay > DELAY_MAX {
             self.cut(delay, now);
         } else if self.rest.is_none() {
@@ -121,13 +121,13 @@ impl Allowance {
     }
 
     fn cut(&mut self, delay: Duration, now: Instant) {
-        let before = match self.round {
-            ROUND => self.pace.cost_in(STRAINED_ROUND),
+        let before = match self.period {
+            PERIOD => self.pace.cost_in(STRAINED_PERIOD),
             _ => self.limit as f64,
         };
         let share = DELAY_MAX.div_duration_f64(delay).min(0.75);
         self.limit = MIN.max((before * share) as usize);
-        self.round = STRAINED_ROUND;
+        self.period = STRAINED_PERIOD;
         self.late_at = Some(now);
         let since = self.rest.map_or(now, |rest| rest.since);
         self.rest = Some(Rest { since, until: (now + delay).min(since + REST_MAX) });
@@ -139,10 +139,10 @@ impl Allowance {
         // An unused allowance decays, or a sudden flood would be admitted all at once.
         let wanted = INITIAL.max(2 * spent).max(self.limit / 8 * 7);
         self.limit = wanted.min(self.limit + step);
-        if !is_strained && self.round == STRAINED_ROUND {
-            let shorter = ROUND.div_duration_f64(STRAINED_ROUND);
+        if !is_strained && self.period == STRAINED_PERIOD {
+            let shorter = PERIOD.div_duration_f64(STRAINED_PERIOD);
             self.limit = MIN.max((self.limit as f64 * shorter) as usize);
-            self.round = ROUND;
+            self.period = PERIOD;
         }
     }
 }

@@ -6,11 +6,11 @@ const COMMIT: Deferrable = Deferrable::Commit { offsets: 1 };
 const CONNECTION: Deferrable = Deferrable::Connection { has_tls: true };
 const MOMENT: Duration = Duration::from_millis(10);
 
-/// Ends a round `delay_ms` after its planned time. Returns what the next one admits.
-fn next_round(allowance: &mut Allowance, delay_ms: u64, now: &mut Instant) -> usize {
-    let took = allowance.round() + Duration::from_millis(delay_ms);
+/// Ends a period `delay_ms` after its planned time. Returns what the next one admits.
+fn next_period(allowance: &mut Allowance, delay_ms: u64, now: &mut Instant) -> usize {
+    let took = allowance.period() + Duration::from_millis(delay_ms);
     *now += took;
-    allowance.end_round(took, *now);
+    allowance.end_period(took, *now);
     let mut admitted = 0;
     while allowance.has_room() {
         allowance.spend(1);
@@ -20,10 +20,10 @@ fn next_round(allowance: &mut Allowance, delay_ms: u64, now: &mut Instant) -> us
 }
 
 #[test]
-fn the_allowance_doubles_until_a_round_is_late_then_rests_and_grows_slowly() {
+fn the_allowance_doubles_until_a_period_is_late_then_rests_and_grows_slowly() {
     let (mut allowance, mut now) = (Allowance::default(), Instant::now());
     let mut admitted = |delays_ms: &[u64]| -> Vec<_> {
-        delays_ms.iter().map(|ms| next_round(&mut allowance, *ms, &mut now)).collect()
+        delays_ms.iter().map(|ms| next_period(&mut allowance, *ms, &mut now)).collect()
     };
     assert_eq!(admitted(&[0, 0, 50, 0]), [64, 128, 256, 512]);
     let [rests, first, second] = admitted(&[100, 0, 0])[..] else { unreachable!() };
@@ -32,31 +32,31 @@ fn the_allowance_doubles_until_a_round_is_late_then_rests_and_grows_slowly() {
     assert_eq!(second, first + 1 + first / 16);
     let recovered = admitted(&[0; 22]);
     assert_eq!(recovered[21], 2 * recovered[20], "{recovered:?}");
-    assert_eq!(allowance.round(), MOMENT);
+    assert_eq!(allowance.period(), MOMENT);
 }
 
 #[test]
-fn work_continues_although_every_round_is_late() {
+fn work_continues_although_every_period_is_late() {
     let (mut allowance, mut now) = (Allowance::default(), Instant::now());
-    let admitted = [400; 6].map(|ms| next_round(&mut allowance, ms, &mut now));
+    let admitted = [400; 6].map(|ms| next_period(&mut allowance, ms, &mut now));
     assert_eq!(admitted, [0, 12, 0, 12, 0, 12]);
 }
 
 #[test]
-fn an_unused_allowance_decays_until_the_rounds_can_pause() {
+fn an_unused_allowance_decays_until_the_periods_can_pause() {
     let (mut allowance, mut now) = (Allowance::default(), Instant::now());
     for _ in 0..8 {
-        next_round(&mut allowance, 0, &mut now);
+        next_period(&mut allowance, 0, &mut now);
     }
-    assert!((0..100).any(|_| !allowance.end_round(allowance.round(), now)));
-    assert_eq!(next_round(&mut allowance, 0, &mut now), 64);
+    assert!((0..100).any(|_| !allowance.end_period(allowance.period(), now)));
+    assert_eq!(next_period(&mut allowance, 0, &mut now), 64);
 }
 
 #[test]
 fn refused_clients_return_the_later_the_more_of_them_there_are() {
     let mut state = State::default();
     state.allowance.spend(64);
-    state.allowance.end_round(4 * MOMENT, Instant::now());
+    state.allowance.end_period(4 * MOMENT, Instant::now());
     let pauses: Vec<_> = (0..10_000).map(|_| state.book_retry(COMMIT)).collect();
     assert!(pauses[0] < 400, "{}", pauses[0]);
     assert!((1_000..=4_500).contains(&pauses[9_999]), "{}", pauses[9_999]);
@@ -106,11 +106,11 @@ fn connections_that_never_get_a_turn_do_not_pile_up() {
     assert_eq!(queues.kept(), 1);
 }
 
-/// The state after a very late round and the rest that follows it.
+/// The state after a very late period and the rest that follows it.
 fn starved(is_shedding: bool, now: Instant) -> State {
     let mut state = State::default();
-    state.allowance.end_round(Duration::from_millis(500), now);
-    state.allowance.end_round(state.allowance.round(), now + Duration::from_millis(200));
+    state.allowance.end_period(Duration::from_millis(500), now);
+    state.allowance.end_period(state.allowance.period(), now + Duration::from_millis(200));
     state.shed_at = is_shedding.then_some(now);
     state
 }
@@ -128,27 +128,27 @@ fn a_starved_node_admits_joins_together_before_the_first_one_gives_up() {
         joins.extract_if(.., |turn| turn.try_recv().is_ok()).count()
     };
     assert_eq!([admitted_at(299), admitted_at(300), admitted_at(301)], [0, 63, 0]);
-    assert!(!state.allowance.has_room(), "later rounds pay for the batch");
+    assert!(!state.allowance.has_room(), "later periods pay for the batch");
 }
 
 #[test]
-fn a_late_round_alone_delays_no_join() {
+fn a_late_period_alone_delays_no_join() {
     let now = Instant::now();
     assert!(starved(false, now).enqueue(Deferrable::Join, &"g".into(), JOIN_WAIT, now).is_none());
 }
 
-/// A pacer whose current round is used up and never ends.
+/// A pacer whose current period is used up and never ends.
 fn exhausted() -> Pacer {
     let pacer = Pacer::default();
     let mut state = lock(&pacer.0);
-    state.has_rounds = true;
+    state.has_periods = true;
     state.allowance.spend(1_000);
     drop(state);
     pacer
 }
 
 #[tokio::test]
-async fn a_burst_is_admitted_in_rounds_that_end_with_it() {
+async fn a_burst_is_admitted_in_periods_that_end_with_it() {
     let (pacer, mut commits) = (Pacer::default(), tokio::task::JoinSet::new());
     for _ in 0..500 {
         let pacer = pacer.clone();
@@ -157,8 +157,8 @@ async fn a_burst_is_admitted_in_rounds_that_end_with_it() {
     assert!(commits.join_all().await.iter().all(Result::is_ok));
     assert!(!pacer.is_shedding());
     let began = Instant::now();
-    while lock(&pacer.0).has_rounds {
-        assert!(began.elapsed() < PATIENCE, "an idle node keeps running rounds");
+    while lock(&pacer.0).has_periods {
+        assert!(began.elapsed() < PATIENCE, "an idle node keeps running periods");
         tokio::time::sleep(MOMENT).await;
     }
 }
