@@ -22,7 +22,7 @@ pub const CORE_SIM: &str = "run --quiet -p baton-core-sim --";
 /// The simulated cluster.
 pub const CLUSTER_SIM: &str = "run --quiet -p baton-cluster-sim --bin cluster-sim --";
 /// Their tests contain consensus, which takes minutes to compile.
-const SLOW_TO_BUILD: [&str; 2] = ["baton-raft", "baton-kafka"];
+const SLOW_TO_BUILD: [&str; 3] = ["baton-raft", "baton-node", "baton-kafka"];
 /// The patched copy that is built.
 const COPY: &str = "target/bugs/workspace";
 const STRESS_LOGS: &str = "target/bugs/stress";

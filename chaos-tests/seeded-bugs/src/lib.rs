@@ -443,6 +443,12 @@ pub const BUGS: &[SeededBug] = &[
         found_by: Test { package: "baton-raft", target: "lib" },
     },
     SeededBug {
+        number: 232,
+        what: "a commit is answered under a lease check that began before it arrived",
+        rule: 3,
+        found_by: Test { package: "baton-node", target: "lib" },
+    },
+    SeededBug {
         number: 203,
         what: "the lock of a group is not taken again after a commit with an unknown outcome",
         rule: 31,
