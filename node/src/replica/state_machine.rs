@@ -44,7 +44,7 @@ use std::{
         atomic::{AtomicU16, AtomicU64, Ordering},
     },
 };
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 
 /// A shard of this node, shared by its state machine, its driver and readers of its groups.
 pub struct SharedShard {

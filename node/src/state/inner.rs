@@ -43,10 +43,7 @@ use std::{
         atomic::{AtomicBool, AtomicU64},
     },
 };
-use tokio::{
-    sync::{Notify, mpsc},
-    task::JoinHandle,
-};
+use tokio::{sync::Notify, task::JoinHandle};
 
 /// The last search for groups that need attention, which all event streams share.
 #[derive(Default)]
