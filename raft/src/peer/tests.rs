@@ -183,8 +183,8 @@ async fn wrong_proof_and_other_protocol_version_are_refused() {
     );
 }
 
-#[test]
-fn repeated_refusal_is_logged_every_ten_seconds() {
+#[tokio::test]
+async fn repeated_refusal_is_logged_every_ten_seconds() {
     let own = test_node(1, "secret", 1).own;
     assert!(
         own.should_log_refusal("one")
