@@ -145,8 +145,8 @@ impl AssignmentInput {
         image: &Metadata,
     ) -> Self {
         let layouts = || {
-            image.layouts.iter().filter_map(|(t, l)| {
-                Some((t, l, usize::try_from(topics.get(t)?.partitions).unwrap_or(0)))
+            topics.iter().filter_map(|(t, topic)| {
+                Some((t, image.layouts.get(t)?, usize::try_from(topic.partitions).unwrap_or(0)))
             })
         };
         let partition = |t: &TopicName, p: usize| Partition::new(t.clone(), p as i32);

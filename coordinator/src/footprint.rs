@@ -11,6 +11,7 @@ use crate::{
         classic::Opaque,
         ids::*,
         keys::{KeyTable, RemovedKey},
+        shared::Shared,
         state::{Group, Member},
         streams::Topology,
         topics::{Layout, MetaCommand, Metadata},
@@ -108,18 +109,24 @@ pub fn classic_growth(group: Option<&Group>, command: &ClassicCommand) -> u64 {
     }
 }
 
-/// The estimated size of the metadata in bytes.
-pub fn of_metadata(image: &Metadata) -> u64 {
-    let topics: u64 = image.topics.keys().map(of_topic).sum();
-    let settings: u64 = image.group_configs.keys().map(of_settings).sum();
-    topics + settings + image.layouts.values().map(of_layout).sum::<u64>()
+/// By how many bytes the metadata has grown from one image to another. Empty metadata takes none.
+pub fn metadata_change(before: &Metadata, after: &Metadata) -> i64 {
+    let of_own_parts = |image: &Metadata, other: &Metadata| {
+        let topics = image.topics.differences(&other.topics, |_, _| true);
+        let settings = image.group_configs.differences(&other.group_configs, |_, _| true);
+        let layouts = image.layouts.differences(&other.layouts, Shared::is_same);
+        topics.map(|(name, _)| of_topic(name)).sum::<u64>()
+            + settings.map(|(group, _)| of_settings(group)).sum::<u64>()
+            + layouts.map(|(_, layout)| of_layout(layout)).sum::<u64>()
+    };
+    of_own_parts(after, before) as i64 - of_own_parts(before, after) as i64
 }
 
 /// By how many bytes a command grows the metadata.
 pub fn metadata_growth(image: &Metadata, command: &MetaCommand) -> u64 {
     let topic = |name: &TopicName| if image.topics.contains_key(name) { 0 } else { of_topic(name) };
     let layout = |name: &TopicName, new: &Layout| {
-        of_layout(new).saturating_sub(image.layouts.get(name).map_or(0, of_layout))
+        of_layout(new).saturating_sub(image.layouts.get(name).map_or(0, |old| of_layout(old)))
     };
     match command {
         MetaCommand::DeclareTopic { name, .. } => topic(name),

@@ -18,6 +18,7 @@ pub mod pools;
 pub mod setting;
 pub mod shared;
 pub mod shared_map;
+pub mod shared_set;
 pub mod state;
 pub mod statements;
 pub mod streams;

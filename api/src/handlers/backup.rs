@@ -78,7 +78,7 @@ pub fn metadata_records(image: Arc<Metadata>) -> impl Iterator<Item = BackupReco
     let topics = topics.into_iter().map(move |name| BackupRecord::Topic {
         topic_id: hex128(image.topics[&name].id),
         partitions: image.topics[&name].partitions,
-        layout: image.layouts.get(&name).map(topic_layout),
+        layout: image.layouts.get(&name).map(|layout| topic_layout(layout)),
         topic: name.into(),
     });
     topics.chain(groups.into_iter().map(move |group| {

@@ -93,7 +93,7 @@ pub async fn put_layout<B: Backend>(
     Ok(with_revision(&image, Json(topic_layout(&image, &name))))
 }
 fn topic_layout(image: &Metadata, name: &TopicName) -> TopicLayout {
-    let l = image.layouts.get(name).cloned().unwrap_or_default();
+    let l = image.layouts.get(name).cloned().unwrap_or_default().take();
     TopicLayout {
         zones: l.zones.into_iter().map(|z| z.into_iter().collect()).collect(),
         weights: l.weights,
@@ -116,7 +116,7 @@ pub async fn list<B: Backend>(
     let size = image.topics.len().min(PAGE_MAX) * ITEM_BYTES;
     let read = async move {
         let (prefix, after) = (q.prefix.unwrap_or_default(), q.page.unwrap_or_default());
-        let topics = (image.topics.range(TopicName::from(prefix.as_str().max(after.as_str()))..))
+        let topics = (image.topics.iter_from(&prefix.as_str().max(after.as_str()).into()))
             .filter(|(name, _)| name.as_str() != after)
             .take_while(|(name, _)| name.as_str().starts_with(&prefix))
             .map(|(name, facts)| view(&image, name, facts));

@@ -333,7 +333,7 @@ impl Group {
         image: &'a Metadata,
         name: &TopicName,
     ) -> Option<&'a TopicMetadata> {
-        if name.is_keys() { &self.topics } else { &image.topics }.get(name)
+        if name.is_keys() { self.topics.get(name) } else { image.topics.get(name) }
     }
 }
 

@@ -137,7 +137,7 @@ impl<V: Clone + Serialize> Serialize for PartitionMap<V> {
 }
 impl<'de, V: Clone + Deserialize<'de>> Deserialize<'de> for PartitionMap<V> {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        SharedMap::deserialize(d).map(Self::from_iter)
+        SharedMap::<_, _>::deserialize(d).map(Self::from_iter)
     }
 }
 

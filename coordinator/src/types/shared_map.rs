@@ -4,19 +4,22 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser::SerializeMap};
 use std::{fmt, marker::PhantomData, ops::Index, slice, sync::Arc, vec};
 
-/// The maximum number of entries of a chunk. A change copies the chunk if another map shares it.
-const CHUNK: usize = 64;
-
 type Chunk<K, V> = Arc<Vec<(K, V)>>;
 
-/// A sorted map in chunks. Serialized as a map.
-pub struct SharedMap<K, V> {
+/// A map for up to 100,000 entries that is cloned for every change. At that size, its list of chunks
+/// is about as long as one chunk, which minimizes the sum of both copies.
+pub type LargeMap<K, V> = SharedMap<K, V, 256>;
+
+/// A sorted map in chunks of at most `CHUNK` entries. Serialized as a map.
+///
+/// A clone copies the list of chunks, and a change copies its chunk if another map shares it.
+pub struct SharedMap<K, V, const CHUNK: usize = 64> {
     /// Sorted, like the entries of each chunk. No chunk is empty.
     chunks: Vec<Chunk<K, V>>,
     len: usize,
 }
 
-impl<K: Ord, V> SharedMap<K, V> {
+impl<K: Ord, V, const CHUNK: usize> SharedMap<K, V, CHUNK> {
     pub fn new() -> Self {
         Self { chunks: Vec::new(), len: 0 }
     }
@@ -59,7 +62,8 @@ impl<K: Ord, V> SharedMap<K, V> {
             while shared.next_if(is_before).is_some() {}
             shared.next_if(|old| Arc::ptr_eq(old, chunk)).is_none()
         };
-        self.chunks.iter().filter(is_own).flat_map(|c| c.iter()).map(|(k, v)| (k, v))
+        let chunks = if std::ptr::eq(self, old) { &[] } else { self.chunks.as_slice() };
+        chunks.iter().filter(is_own).flat_map(|c| c.iter()).map(|(k, v)| (k, v))
     }
     /// The entries that `old` lacks, or has with a value that is not the same.
     pub fn differences<'a>(
@@ -73,6 +77,14 @@ impl<K: Ord, V> SharedMap<K, V> {
             before.next_if(|(k, v)| k == key && is_same(v, value)).is_none()
         })
     }
+    /// The keys that only one of the maps has, or whose values differ.
+    pub fn changed_keys<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = &'a K>
+    where
+        V: PartialEq,
+    {
+        let removed = old.differences(self, |_, _| true);
+        self.differences(old, V::eq).chain(removed).map(|(key, _)| key)
+    }
 
     /// The chunk that has the key or could take it, and the position there.
     fn place(&self, key: &K) -> (usize, Result<usize, usize>) {
@@ -82,7 +94,7 @@ impl<K: Ord, V> SharedMap<K, V> {
     }
 }
 
-impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
+impl<K: Ord + Clone, V: Clone, const CHUNK: usize> SharedMap<K, V, CHUNK> {
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let (chunk, at) = self.place(key);
         at.ok().map(|at| &mut Arc::make_mut(&mut self.chunks[chunk])[at].1)
@@ -155,40 +167,40 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 }
 
 /// Clones share every chunk until one of them changes it.
-impl<K, V> Clone for SharedMap<K, V> {
+impl<K, V, const CHUNK: usize> Clone for SharedMap<K, V, CHUNK> {
     fn clone(&self) -> Self {
         Self { chunks: self.chunks.clone(), len: self.len }
     }
 }
-impl<K: Ord, V> Default for SharedMap<K, V> {
+impl<K: Ord, V, const CHUNK: usize> Default for SharedMap<K, V, CHUNK> {
     fn default() -> Self {
         Self::new()
     }
 }
-impl<K: Ord, V: PartialEq> PartialEq for SharedMap<K, V> {
+impl<K: Ord, V: PartialEq, const CHUNK: usize> PartialEq for SharedMap<K, V, CHUNK> {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }
 }
-impl<K: Ord + fmt::Debug, V: fmt::Debug> fmt::Debug for SharedMap<K, V> {
+impl<K: Ord + fmt::Debug, V: fmt::Debug, const CHUNK: usize> fmt::Debug for SharedMap<K, V, CHUNK> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }
 }
-impl<K: Ord + fmt::Debug, V> Index<&K> for SharedMap<K, V> {
+impl<K: Ord + fmt::Debug, V, const CHUNK: usize> Index<&K> for SharedMap<K, V, CHUNK> {
     type Output = V;
     fn index(&self, key: &K) -> &V {
         self.get(key).unwrap_or_else(|| panic!("{key:?} is not in the map"))
     }
 }
-impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for SharedMap<K, V> {
+impl<K: Ord + Clone, V: Clone, const CHUNK: usize> FromIterator<(K, V)> for SharedMap<K, V, CHUNK> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut map = Self::new();
         map.extend(entries);
         map
     }
 }
-impl<K: Ord + Clone, V: Clone> Extend<(K, V)> for SharedMap<K, V> {
+impl<K: Ord + Clone, V: Clone, const CHUNK: usize> Extend<(K, V)> for SharedMap<K, V, CHUNK> {
     fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, entries: I) {
         entries.into_iter().for_each(|(k, v)| {
             self.insert(k, v);
@@ -212,14 +224,14 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
         }
     }
 }
-impl<'a, K: Ord, V> IntoIterator for &'a SharedMap<K, V> {
+impl<'a, K: Ord, V, const CHUNK: usize> IntoIterator for &'a SharedMap<K, V, CHUNK> {
     type Item = (&'a K, &'a V);
     type IntoIter = Iter<'a, K, V>;
     fn into_iter(self) -> Self::IntoIter {
         self.iter()
     }
 }
-impl<K: Clone, V: Clone> IntoIterator for SharedMap<K, V> {
+impl<K: Clone, V: Clone, const CHUNK: usize> IntoIterator for SharedMap<K, V, CHUNK> {
     type Item = (K, V);
     type IntoIter =
         std::iter::FlatMap<vec::IntoIter<Chunk<K, V>>, Vec<(K, V)>, fn(Chunk<K, V>) -> Vec<(K, V)>>;
@@ -228,26 +240,26 @@ impl<K: Clone, V: Clone> IntoIterator for SharedMap<K, V> {
     }
 }
 
-impl<K: Ord + Serialize, V: Serialize> Serialize for SharedMap<K, V> {
+impl<K: Ord + Serialize, V: Serialize, const CHUNK: usize> Serialize for SharedMap<K, V, CHUNK> {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
         let mut map = s.serialize_map(Some(self.len))?;
         self.iter().try_for_each(|(k, v)| map.serialize_entry(k, v))?;
         map.end()
     }
 }
-impl<'de, K, V> Deserialize<'de> for SharedMap<K, V>
+impl<'de, K, V, const CHUNK: usize> Deserialize<'de> for SharedMap<K, V, CHUNK>
 where
     K: Ord + Clone + Deserialize<'de>,
     V: Clone + Deserialize<'de>,
 {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        struct Entries<K, V>(PhantomData<(K, V)>);
-        impl<'de, K, V> serde::de::Visitor<'de> for Entries<K, V>
+        struct Entries<K, V, const CHUNK: usize>(PhantomData<(K, V)>);
+        impl<'de, K, V, const CHUNK: usize> serde::de::Visitor<'de> for Entries<K, V, CHUNK>
         where
             K: Ord + Clone + Deserialize<'de>,
             V: Clone + Deserialize<'de>,
         {
-            type Value = SharedMap<K, V>;
+            type Value = SharedMap<K, V, CHUNK>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a map")
             }
@@ -284,7 +296,7 @@ mod tests {
         new.insert(500, 0);
         new.remove(&70_000);
         *new.get_mut(&501).expect("an entry") = 0;
-        assert_eq!(new.changed_since(&old).count(), 2 * CHUNK - 1);
+        assert_eq!(new.changed_since(&old).count(), 2 * 64 - 1);
         assert_eq!((old.len(), old[&500], old[&70_000]), (100_000, 500, 70_000));
     }
 
@@ -304,7 +316,7 @@ mod tests {
         fn behaves_like_a_tree_map(
             steps in proptest::collection::vec((0..4u8, 0..1_000u32, any::<u8>()), 0..2_000)
         ) {
-            let (mut mine, mut tree) = (SharedMap::new(), BTreeMap::new());
+            let (mut mine, mut tree) = (SharedMap::<u32, u8>::new(), BTreeMap::new());
             let mut old = mine.clone();
             for (step, key, value) in steps {
                 match step {
@@ -327,6 +339,9 @@ mod tests {
             prop_assert!(mine.iter().all(|(k, v)| old.get(k) == Some(v) || changed.contains_key(k)));
             let different = mine.iter().filter(|(k, v)| old.get(k) != Some(v));
             prop_assert!(mine.differences(&old, u8::eq).eq(different));
+            let mut keys: Vec<_> = mine.changed_keys(&old).copied().collect();
+            keys.sort_unstable();
+            prop_assert!(keys.into_iter().eq((0..1_000).filter(|k| mine.get(k) != old.get(k))));
             let bytes = bincode::serialize(&mine).unwrap();
             prop_assert_eq!(&bytes, &bincode::serialize(&tree).unwrap());
             prop_assert!(bincode::deserialize::<SharedMap<u32, u8>>(&bytes).unwrap() == mine);

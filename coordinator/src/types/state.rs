@@ -284,6 +284,14 @@ impl Group {
         topics.extend(self.streams_inputs().cloned());
         topics
     }
+    /// The topics with committed offsets. Reads only one offset per topic.
+    pub fn committed_topics(&self) -> impl Iterator<Item = &TopicName> {
+        let next_topic = |p: &&Partition| {
+            let last = Partition::new(p.topic.clone(), i32::MAX);
+            self.offsets.iter_from(&last).map(|(next, _)| next).find(|next| next.topic != p.topic)
+        };
+        std::iter::successors(self.offsets.keys().next(), next_topic).map(|p| &p.topic)
+    }
     /// The topics that a member subscribes to by name and by regular expression.
     pub fn subscription_of(&self, member: &Member) -> BTreeSet<TopicName> {
         let resolved = member.regex.as_ref().and_then(|r| self.regexes.get(r));

@@ -5,7 +5,9 @@ use super::{
     encoding::{FeatureLevel, since_level_2, since_v0_2},
     ids::*,
     names::{NAME_MAX, check_id, check_topic_name},
-    shared_map::SharedMap,
+    shared::Shared,
+    shared_map::LargeMap,
+    shared_set::SharedSet,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,7 +71,7 @@ impl CounterFloors {
 }
 
 /// The committed state of the meta group: the result of all `MetaCommand`s. Every node has a copy,
-/// the metadata image.
+/// the metadata image. Successive images share what did not change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Metadata {
     /// Increases by one with each change.
@@ -78,20 +80,20 @@ pub struct Metadata {
     pub cluster_id: u128,
     /// The number of shards. Never changes.
     pub shards: u16,
-    pub topics: BTreeMap<TopicName, TopicMetadata>,
+    pub topics: Shared<LargeMap<TopicName, TopicMetadata>>,
     /// Topics whose partitions have zones or weights; the others are absent.
-    pub layouts: BTreeMap<TopicName, Layout>,
+    pub layouts: Shared<LargeMap<TopicName, Shared<Layout>>>,
     /// When the layouts of topics changed.
     #[serde(default, with = "since_level_2")]
-    pub layout_changes: BTreeMap<TopicName, LayoutChange>,
+    pub layout_changes: Shared<LargeMap<TopicName, LayoutChange>>,
     /// Topics of the upstream Kafka cluster. All others exist only in Baton.
     #[serde(default, with = "since_level_2")]
-    pub upstream_topics: BTreeSet<TopicName>,
+    pub upstream_topics: Shared<SharedSet<TopicName>>,
     /// The revision at which a topic was last created. Regular expressions that were resolved
     /// before it may match more topics now.
     pub topics_made_at: u64,
     /// Settings that differ from the defaults, for each group that has any.
-    pub group_configs: SharedMap<GroupId, Overrides>,
+    pub group_configs: Shared<LargeMap<GroupId, Overrides>>,
     /// Node id → the random id of its data directory (`safety.md` 22).
     pub directories: BTreeMap<u64, u128>,
     /// Set by `CreateCluster`. No group is served before, so every leader knows them.
@@ -146,8 +148,8 @@ pub enum MetaCommand {
         name: TopicName,
         partitions: i32,
         id: u128,
-        /// Further topics, with their layouts. Each change costs time in proportion to all topics, so
-        /// thousands of new ones need few changes. One that is refused does not stop the others.
+        /// Further topics, with their layouts. Thousands of new ones then need few log entries. One
+        /// that is refused does not stop the others.
         #[serde(default, with = "since_v0_2", skip_serializing_if = "Vec::is_empty")]
         others: Vec<FollowedTopic>,
     },
@@ -343,20 +345,21 @@ impl Metadata {
             self.topics.get(name).ok_or_else(|| MetaError::UnknownTopic { name: name.clone() })?;
         layout.check(topic.partitions)?;
         let before = self.layouts.get(name).cloned().unwrap_or_default();
-        if before == *layout {
+        if *before == *layout {
             return Ok(false);
         }
-        let changed = self.layout_changes.entry(name.clone()).or_default();
+        let mut changed = self.layout_changes.get(name).copied().unwrap_or_default();
         if before.zones != layout.zones {
             changed.zones = self.revision + 1;
         }
         if before.weights != layout.weights {
             changed.weights = self.revision + 1;
         }
+        self.layout_changes.insert(name.clone(), changed);
         if *layout == Layout::default() {
             self.layouts.remove(name);
         } else {
-            self.layouts.insert(name.clone(), layout.clone());
+            self.layouts.insert(name.clone(), layout.clone().into());
         }
         Ok(true)
     }

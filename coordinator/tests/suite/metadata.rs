@@ -72,19 +72,15 @@ fn topic_names_follow_the_rules_of_kafka() {
 
 #[test]
 fn limits_apply_to_new_topics_and_settings_only() {
-    let mut m = Metadata {
-        topics: (0..TOPICS_MAX)
-            .map(|i| {
-                (format!("t{i}").as_str().into(), TopicMetadata { id: i as u128, partitions: 1 })
-            })
-            .collect(),
-        ..empty_metadata()
-    };
+    let mut m = empty_metadata();
+    *m.topics = (0..TOPICS_MAX)
+        .map(|i| (format!("t{i}").as_str().into(), TopicMetadata { id: i as u128, partitions: 1 }))
+        .collect();
     assert!(matches!(declare(&mut m, "one-more", 1), Err(MetaError::LimitReached { .. })));
     assert!(declare(&mut m, "t0", 2).is_ok(), "existing topics can grow");
     let settings = |v| [(Setting::SessionTimeout, v)].into();
     let have = [(Setting::SessionTimeout, 20_000)];
-    m.group_configs =
+    *m.group_configs =
         (0..GROUP_CONFIGS_MAX).map(|i| (format!("g{i}").as_str().into(), have.into())).collect();
     let mut set = |group: &str, v| {
         m.apply(&MetaCommand::SetGroupConfig { group: group.into(), settings: settings(v) })

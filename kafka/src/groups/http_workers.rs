@@ -8,10 +8,9 @@ use super::{lane::LaneError, service::NodeGroups};
 use crate::error_codes::INVALID_GROUP_ID;
 use baton_coordinator::{
     command::GroupView,
-    types::{ids::Partition, state::Group, topics::Metadata},
+    types::{state::Group, topics::Metadata},
 };
 use baton_node::GroupInfo;
-use std::{collections::BTreeSet, iter::successors};
 
 impl NodeGroups {
     /// False if this node has no replica of the group.
@@ -47,12 +46,8 @@ fn belongs_to_workers(g: &Group) -> bool {
 }
 
 fn uses_upstream(g: &Group, metadata: &Metadata) -> bool {
-    // The shard is locked meanwhile, so this reads only one offset per topic.
-    let next_topic = |p: &&Partition| {
-        let last = Partition::new(p.topic.clone(), i32::MAX);
-        g.offsets.iter_from(&last).map(|(next, _)| next).find(|next| next.topic != p.topic)
-    };
-    let committed = successors(g.offsets.keys().next(), next_topic).map(|p| &p.topic);
+    // The shard is locked meanwhile, so this must not read every offset.
+    let committed = g.committed_topics();
     g.topics.keys().chain(committed).any(|topic| metadata.upstream_topics.contains(topic))
 }
 
@@ -64,8 +59,7 @@ pub(super) fn keep_upstream_topics(mut view: GroupView, metadata: &Metadata) -> 
         member.target.retain(|p| upstream.contains(&p.topic));
         // Kafka shows what its clients subscribe to, even if the topic does not exist.
         if member.details.http {
-            let topics: BTreeSet<_> = member.subscribed.intersection(upstream).cloned().collect();
-            member.subscribed = topics.into();
+            member.subscribed.retain(|topic| upstream.contains(topic));
         }
     }
     view

@@ -105,7 +105,7 @@ fn combine(changes: Vec<MetaCommand>, known: &Metadata) -> Vec<MetaCommand> {
     let (mut commands, mut topics) = (Vec::new(), BTreeMap::<TopicName, FollowedTopic>::new());
     let unchanged = |name: &TopicName| {
         let topic = known.topics.get(name).map_or((0, 0), |t| (t.partitions, t.id));
-        let layout = known.layouts.get(name).cloned().unwrap_or_default();
+        let layout = known.layouts.get(name).cloned().unwrap_or_default().take();
         FollowedTopic { name: name.clone(), partitions: topic.0, id: topic.1, layout }
     };
     for change in changes {

@@ -44,7 +44,7 @@ impl TopicFollower {
             .collect();
         self.doubted.retain(|name, _| known.topics.contains_key(&TopicName::from(name.as_str())));
         let mut commands = Vec::new();
-        for name in &known.upstream_topics {
+        for name in known.upstream_topics.iter() {
             let have = known.topics.get(name).map(|t| t.id);
             if topics.get(name.as_str()).map(|t| t.topic_id) == have {
                 self.doubted.remove(name.as_str());
@@ -118,7 +118,7 @@ fn follow(
         });
     }
     let layout = Layout { zones: zones(topic, racks), weights: Vec::new() };
-    if known.layouts.get(&name).unwrap_or(&Layout::default()) != &layout {
+    if known.layouts.get(&name).map_or(&Layout::default(), |known| known) != &layout {
         commands.push(MetaCommand::SetLayout { name, layout });
     }
     commands
@@ -243,7 +243,7 @@ mod tests {
         f.known.apply(&MetaCommand::DeleteTopic { name: "both".into() }).expect("deleted");
         f.apply(30, 1, answer(&[("both", 7, 2)]));
         assert_eq!(f.known.topics[&TopicName::from("both")].id, 7);
-        assert_eq!(f.known.upstream_topics, BTreeSet::from(["both".into()]));
+        assert_eq!(Vec::from_iter(f.known.upstream_topics.iter()), [&"both".into()]);
     }
 
     #[test]

@@ -116,7 +116,7 @@ impl Node {
     pub fn end_offsets(&self, topic: TopicName) -> BoxFuture<'_, Option<TopicOffsets>> {
         Box::pin(async move {
             let source = self.0.lag.source.get()?;
-            self.metadata().upstream_topics.get(&topic)?;
+            self.metadata().upstream_topics.contains(&topic).then_some(())?;
             let (source, name) = (source.clone(), topic.clone());
             let read = async move { source.read_topic(name, cache::REQUEST_TIMEOUT).await };
             let read = self.0.lag.read_for_user(read).await;

@@ -12,7 +12,7 @@ use baton_coordinator::{
     command::STATE_LIMIT,
     footprint,
     shard::Shard,
-    types::topics::{MetaCommand, MetaError},
+    types::topics::{MetaCommand, MetaError, Metadata},
 };
 use std::sync::{
     Arc, Mutex,
@@ -23,8 +23,8 @@ pub struct NodeBudget {
     limit: u64,
     meta: Arc<SharedMetadata>,
     shards: Vec<Arc<SharedShard>>,
-    /// A revision of the metadata and its size.
-    metadata_bytes: Mutex<(u64, u64)>,
+    /// The last image that was measured, and its size. The next one is measured by its differences.
+    metadata_bytes: Mutex<(Arc<Metadata>, u64)>,
     /// How much less than this node the fullest peer has free.
     pub peer_shortfall: AtomicU64,
 }
@@ -42,10 +42,11 @@ impl NodeBudget {
     }
 
     pub fn used_by_metadata(&self) -> u64 {
-        let image = self.meta.image();
         let mut known = lock(&self.metadata_bytes);
-        if known.0 != image.revision {
-            *known = (image.revision, footprint::of_metadata(&image));
+        let image = self.meta.image();
+        if !Arc::ptr_eq(&known.0, &image) {
+            let change = footprint::metadata_change(&known.0, &image);
+            *known = (image, known.1.saturating_add_signed(change));
         }
         known.1
     }
