@@ -38,6 +38,7 @@ mod sessions;
 mod takeover;
 mod timer_updates;
 mod timers;
+mod topic_index;
 
 pub use crate::{command::Ticket, timer::Timer};
 pub use actions::{Action, ChangedGroup, Now, ShardStats};

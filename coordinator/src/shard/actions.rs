@@ -49,6 +49,8 @@ pub struct ShardStats {
     pub failed_assignments: u64,
     /// Batches that were no-ops because they had been decided on another state.
     pub skipped: u64,
+    /// Groups that were compared with a metadata image on its arrival or at a takeover.
+    pub examined_groups: u64,
 }
 
 /// A changed group. None: it was deleted.

@@ -7,6 +7,7 @@ use super::{
     leader_group::{LeaderGroup, RunningJob},
     queued::{CommandSource, QueuedCommand},
     timers::Timers,
+    topic_index::TopicIndex,
 };
 use crate::{
     budget::Room,
@@ -95,6 +96,7 @@ pub(super) struct LeaderState {
     pub(super) continuing: BTreeSet<Ticket>,
     /// What is remembered of each group. Read it with [`group`](Self::group).
     pub(super) groups: BTreeMap<GroupId, LeaderGroup>,
+    pub(super) topic_index: TopicIndex,
     /// Requests that a job responds to, by the number of the job.
     pub(super) job_requests: BTreeMap<u64, Ticket>,
     /// The number of the last job.
@@ -131,6 +133,7 @@ impl LeaderState {
             in_flight: None,
             continuing: BTreeSet::new(),
             groups: BTreeMap::new(),
+            topic_index: TopicIndex::default(),
             job_requests: BTreeMap::new(),
             runs: term << 32,
             changed: Vec::new(),

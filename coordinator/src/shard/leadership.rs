@@ -24,7 +24,7 @@ use crate::{
         offload::{Job, JobKind, JobOutput, JobResult},
     },
     timer::Timer,
-    types::{ids::*, state::*, topics::Metadata},
+    types::{ids::*, topics::Metadata},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -38,48 +38,37 @@ impl Shard {
             return;
         }
         let before = std::mem::replace(&mut self.metadata, image);
-        self.refresh_groups(now);
-        // Both maps are sorted, and walking through them is much faster than many searches.
-        let mut new = self.metadata.topics.iter().peekable();
-        let mut is_deleted = |name: &TopicName, id: u128| {
-            while new.next_if(|(other, _)| *other < name).is_some() {}
-            new.peek().is_none_or(|(other, topic)| *other != name || topic.id != id)
-        };
-        let deleted: BTreeSet<TopicName> = before
-            .topics
-            .iter()
-            .filter(|(name, topic)| is_deleted(name, topic.id))
-            .map(|(name, _)| name.clone())
-            .collect();
-        if !deleted.is_empty() {
-            self.forget_offsets(&deleted, now);
-        }
-    }
-
-    fn refresh_groups(&mut self, now: Now) {
         let Some(leader) = &mut self.leader_state else { return };
         // The groups in flight were decided on the old image. They are compared again when the
         // entry is applied.
         for id in leader.in_flight.as_ref().map(|f| f.groups.clone()).unwrap_or_default() {
             leader.group_mut(&id).has_pending_metadata = true;
         }
-        for (id, g) in &self.state.groups {
-            refresh_group(leader, id, g, &self.metadata, &self.limits, now);
+        let image = &*self.metadata;
+        let affected = leader.topic_index.take_affected(&self.state, &before, image);
+        if affected.is_empty() {
+            return;
         }
-    }
-    /// Queues a sweep for every group with offsets of a deleted topic, even if it is empty.
-    fn forget_offsets(&mut self, deleted: &BTreeSet<TopicName>, now: Now) {
-        let Some(leader) = &mut self.leader_state else { return };
-        let has_offsets = |g: &Group, t: &TopicName| {
-            g.offsets
-                .iter_from(&Partition::new(t.clone(), i32::MIN))
-                .next()
-                .is_some_and(|(p, _)| p.topic == *t)
-        };
-        for (id, g) in &self.state.groups {
-            if deleted.iter().any(|t| has_offsets(g, t)) {
+        let groups = || affected.iter().filter_map(|id| self.state.groups.get_key_value(id));
+        for (id, group) in groups() {
+            self.stats.examined_groups += 1;
+            refresh_group(leader, id, group, image, &self.limits, now);
+        }
+        // Offsets of deleted topics are dropped, even if their group is empty.
+        let deleted = before.topics.differences(&image.topics, |old, new| old.id == new.id);
+        let deleted: BTreeSet<&TopicName> = deleted.map(|(name, _)| name).collect();
+        for (id, group) in groups() {
+            if !deleted.is_empty() && group.committed_topics().any(|t| deleted.contains(t)) {
                 leader.queue_timer(id, Timer::Sweep, now);
             }
+        }
+    }
+
+    /// Makes the next [`update_metadata`](Shard::update_metadata) examine every group.
+    pub fn mark_all_groups(&mut self) {
+        let Some(leader) = &mut self.leader_state else { return };
+        for id in self.state.groups.keys() {
+            leader.topic_index.mark_group(id);
         }
     }
 
@@ -104,7 +93,8 @@ impl Shard {
         for ArmedTimer { group, timer, at } in in_flight {
             leader.timers.arm(&group, timer, at);
         }
-        self.refresh_groups(now);
+        self.mark_all_groups();
+        self.update_metadata(self.metadata.clone(), now);
     }
 
     /// Stops leading. Every waiting request gets a retriable error; an entry in flight may still be

@@ -32,6 +32,10 @@ impl Shard {
             replay::apply_entry(&mut self.state, entry, self.limits.history_max, &mut self.history);
         for (b, before) in entry.batches.iter().zip(before) {
             self.count_bytes(b, before.as_deref());
+            if let Some(leader) = &mut self.leader_state {
+                let after = self.state.groups.get(&b.group).map(|g| &**g);
+                leader.topic_index.follow_batch(b, before.as_deref(), after);
+            }
         }
         let batches: Vec<(&Batch, BatchOutcome)> = entry.batches.iter().zip(outcomes).collect();
         let changed = batches.iter().filter(|(_, outcome)| *outcome != BatchOutcome::Skipped);

@@ -73,15 +73,7 @@ pub(super) fn refresh_group(
     // Groups without long polls read the metadata at heartbeats, where several changes cause one
     // rebalance.
     let (has_http, waits) = (group.has_http_members(), leader.has_long_poll(id));
-    let topics_differ = || {
-        (has_http || waits)
-            && group
-                .subscribed_topics()
-                .iter()
-                .any(|t| group.current_topic(image, t) != group.topics.get(t))
-    };
-    let regexes_are_old = (has_http || waits)
-        && !group.regex_subscribers.is_empty()
+    let regexes_are_old = !group.regex_subscribers.is_empty()
         && group.regexes.values().any(|r| r.revision < image.topics_made_at);
     if regexes_are_old && has_http {
         let at = leader
@@ -89,14 +81,22 @@ pub(super) fn refresh_group(
             .regexes_at
             .map_or(now.mono_ms, |at| at + decide::regexes::REFRESH_MIN_MS + 1);
         leader.timers.arm(id, Timer::Refresh, at.max(now.mono_ms));
-    } else if regexes_are_old {
+    } else if regexes_are_old && waits {
         // Kafka members have their expressions resolved at their own heartbeats.
         requeue_long_polls(leader, id, now);
     }
-    let input_changed =
-        || (has_http || waits) && decide::changed_input(group, image, limits).is_some();
-    if image.config_of(id) != group.config || topics_differ() || input_changed() {
+    let settings_differ = image.config_of(id) != group.config;
+    let recorded = group.as_streams().map_or(&group.topics, |streams| &streams.topics);
+    let differs = |topic: &TopicName| group.current_topic(image, topic) != recorded.get(topic);
+    let inputs_differ = group.subscribed_topics().iter().any(differs)
+        || decide::changed_input(group, image, limits).is_some();
+    if settings_differ || (inputs_differ && (has_http || waits)) {
         leader.queue_timer(id, Timer::Refresh, now);
+    }
+    // The difference can outlast this call: the image may be behind the group, or a member may
+    // start a long poll later.
+    if settings_differ || regexes_are_old || (inputs_differ && group.members_count() > 0) {
+        leader.topic_index.mark_group(id);
     }
 }
 

@@ -36,6 +36,7 @@ mod load;
 mod long_polls;
 mod maximums;
 mod metadata;
+mod metadata_changes;
 mod notices;
 mod offload;
 mod offset_retention;

@@ -145,7 +145,7 @@ const STREAMS_LAYERS: Layers =
 
 const SHARD_LAYERS: Layers = &[
     // The data.
-    &["actions", "bursts", "last_heard", "queued", "timers"],
+    &["actions", "bursts", "last_heard", "queued", "timers", "topic_index"],
     &["leader_group"],
     &["group_timers", "leaves"],
     &["leader_state"],
