@@ -103,7 +103,7 @@ impl NodeGroups {
 
     /// The names of all topics by id.
     pub(super) fn topic_names(&self) -> Arc<TopicNames> {
-        self.names.get(&self.node.metadata())
+        self.names.get(self.node.metadata())
     }
 
     /// Waits until the node has CPU time for a commit or a read.
