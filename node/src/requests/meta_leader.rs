@@ -59,6 +59,8 @@ impl Inner {
             let image = self.meta.image();
             image.check_level(command).and(self.budget.check_metadata(command))?;
             let payload = encode_meta(image.feature_level, command);
+            // Waiting changes must not keep outdated images in memory.
+            drop(image);
             let term = ticket.map(|ticket| ticket.term);
             Ok(group.propose_in_order(payload, term, || drop(tickets)).await)
         };

@@ -64,7 +64,7 @@ impl NodeGroups {
             _ => return Ok(self.request(group, command).await),
         };
         let (arrived, heartbeats) = (Instant::now(), &caller.heartbeats);
-        let (id, metadata) = (GroupId::from(group), self.node.metadata());
+        let id = GroupId::from(group);
         match epoch {
             0 => self.lanes.lock_for_join(group, &command).await?,
             1.. if self.node.is_led_elsewhere(&id) => return Err(LaneError::NotLeader),
@@ -73,8 +73,8 @@ impl NodeGroups {
         if reports || epoch < 0 {
             self.check_order(caller, group, member, epoch)?;
         }
-        let longest_ms = longest_interval_ms(&id, is_streams, &metadata);
-        let may_long_poll = metadata.config_of(&id).heartbeat_hold.is_on();
+        let longest_ms = longest_interval_ms(&id, is_streams, &self.node.metadata());
+        let may_long_poll = self.node.metadata().config_of(&id).heartbeat_hold.is_on();
         let long_poll = match epoch > 0 && may_long_poll {
             true => heartbeats.consumer_long_poll(reports, longest_ms, arrived),
             false => None,
