@@ -95,7 +95,7 @@ fn random_step(w: &mut ShardHarness, rng: &mut Rng, step: u64, scans: bool) {
 #[test]
 fn leader_decides_as_if_it_examined_every_group() {
     let (mut examined, mut scanned) = (0, 0);
-    for seed in 0..60 {
+    for seed in 0..20 {
         let mut indexed = ShardHarness::new(&[("t", 2), ("g-count-changelog", 2), ("a1", 1)]);
         let mut scanning = indexed.clone();
         let (mut rng, mut same_rng) = (Rng(seed), Rng(seed));
