@@ -35,7 +35,7 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "clients" / "scenarios"))
 
 from beside_etcd_clusters import KEEP_ALIVE_SECONDS, NODES, SESSIONS, Baton, Cluster, Etcd  # noqa: E402
-from beside_etcd_commits import measure_rate  # noqa: E402
+from beside_etcd_commits import for_seconds, run_writers  # noqa: E402
 from beside_etcd_wire import FAILURES, C  # noqa: E402
 
 T = TypeVar("T")
@@ -52,6 +52,7 @@ WRITES = 20
 # The number of writers, and of the groups that they are spread over.
 COMMIT_CASES = [(1, 1), (32, 1), (128, 1), (32, 32), (128, 32)]
 COMMIT_SECONDS = 1
+STAGES = ["idle", "sessions", "failover", "commits"]
 
 
 async def measure_usage(cluster: Cluster[C], title: str) -> Column:
@@ -130,7 +131,9 @@ async def measure_gap(cluster: Cluster[C]) -> float:
         return max(later - earlier for earlier, later in pairwise(times))
 
 
-async def measure_system(kind: type[Cluster[Any]], binary: Path, rounds: int) -> Column:
+async def measure_system(
+    kind: type[Cluster[Any]], binary: Path, rounds: int, stages: list[str]
+) -> Column:
     async def run_step(title: str, step: Awaitable[T]) -> T:
         print(f"{binary.name}: {title}", file=sys.stderr)
         try:
@@ -138,10 +141,14 @@ async def measure_system(kind: type[Cluster[Any]], binary: Path, rounds: int) ->
         except asyncio.TimeoutError:
             raise RuntimeError(f"timed out after {STEP_LIMIT_SECONDS} s: {title}") from None
 
-    cluster = kind(binary)
-    with cluster.run_nodes():
-        await run_step("starting a cluster", cluster.wait_until_ready())
-        column = await run_step("sessions", measure_sessions(cluster))
+    column: Column = {}
+    if "sessions" in stages:
+        cluster = kind(binary)
+        with cluster.run_nodes():
+            await run_step("starting a cluster", cluster.wait_until_ready())
+            column = await run_step("sessions", measure_sessions(cluster))
+    if "failover" not in stages:
+        return column
     # The writes get a new cluster, because the expiring sessions would disturb them.
     cluster = kind(binary)
     with cluster.run_nodes():
@@ -172,11 +179,8 @@ async def measure_commits(baton: Path, etcd: Path, rounds: int) -> list[list[str
     """The systems take turns. Returns table rows."""
 
     async def run_round(cluster: Cluster[Any], count: int, groups: int) -> float:
-        writers = []
-        for group in range(groups):
-            opening = cluster.open_writers(f"offsets-{group}", count // groups)
-            writers += await asyncio.wait_for(opening, STEP_LIMIT_SECONDS)
-        return measure_rate(writers, COMMIT_SECONDS)
+        writers = await asyncio.wait_for(cluster.spread_writers(count, groups), STEP_LIMIT_SECONDS)
+        return run_writers(writers, for_seconds(COMMIT_SECONDS)).rate
 
     rows = []
     async with run_both(baton, etcd) as clusters:
@@ -196,6 +200,11 @@ def read_version(binary: Path) -> str:
     return output.partition("\n")[0].replace(" Version:", "")
 
 
+def raise_file_limit() -> None:
+    _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (open_files, open_files))
+
+
 def print_row(*cells: str) -> None:
     print("|", " | ".join(cells), "|")
 
@@ -206,6 +215,7 @@ def main() -> None:
     parser.add_argument(
         "--rounds", type=int, default=5, help="leaders to kill, and rounds of commits; default: 5"
     )
+    parser.add_argument("--only", nargs="+", choices=STAGES, default=STAGES, help="stages to run")
     arguments = parser.parse_args()
     if arguments.rounds < 1:
         parser.error("there must be at least 1 round")
@@ -217,27 +227,30 @@ def main() -> None:
     # These variables override etcd's defaults. `Process` drops those of Baton.
     for name in [name for name in os.environ if name.startswith("ETCD_")]:
         del os.environ[name]
-    _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (open_files, open_files))
+    raise_file_limit()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     versions, load = (read_version(baton), read_version(etcd)), os.getloadavg()[0]
+    rounds, stages = arguments.rounds, arguments.only
     try:
-        ours, theirs = asyncio.run(measure_idle(baton, etcd))
-        ours |= asyncio.run(measure_system(Baton, baton, arguments.rounds))
-        theirs |= asyncio.run(measure_system(Etcd, etcd, arguments.rounds))
-        commits = asyncio.run(measure_commits(baton, etcd, arguments.rounds))
+        ours, theirs = asyncio.run(measure_idle(baton, etcd)) if "idle" in stages else ({}, {})
+        ours |= asyncio.run(measure_system(Baton, baton, rounds, stages))
+        theirs |= asyncio.run(measure_system(Etcd, etcd, rounds, stages))
+        commits = asyncio.run(measure_commits(baton, etcd, rounds)) if "commits" in stages else []
     except RuntimeError as error:
         sys.exit(str(error))
     except KeyboardInterrupt:
         sys.exit("interrupted")
-    print(f"{os.cpu_count()} cores, load average {load:.1f} at the start\n")
-    print_row(f"{NODES} nodes together", *versions)
-    print_row("---", "---", "---")
+    print(f"{os.cpu_count()} cores, load average {load:.1f} at the start")
+    if ours:
+        print()
+        print_row(f"{NODES} nodes together", *versions)
+        print_row("---", "---", "---")
     for title in ours:
         print_row(title, ours[title], theirs[title])
-    print("\nCommits per second\n")
-    print_row("writers", "groups", *versions, "ratio")
-    print_row(*["---"] * 5)
+    if commits:
+        print("\nCommits per second\n")
+        print_row("writers", "groups", *versions, "ratio")
+        print_row(*["---"] * 5)
     for row in commits:
         print_row(*row)
 

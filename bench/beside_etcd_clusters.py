@@ -1,13 +1,16 @@
-"""Clusters of Baton and of etcd behind one interface, for beside_etcd.py."""
+"""Clusters of Baton and of etcd behind one interface, for beside_etcd.py and compare.py."""
 
 import asyncio
 import random
 import secrets
+import ssl
+import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from time import monotonic
 from typing import Any, Generic, TypeVar
 
 from testkit import reserve_ports
@@ -30,13 +33,14 @@ class Cluster(ABC, Generic[C]):
     """Nodes with default settings, each in its own process."""
 
     protocol: type[C]
+    tls: ssl.SSLContext | None = None
 
     def __init__(self, binary: Path) -> None:
         self.binary = binary
         self.ports, self.peer_ports = reserve_ports(NODES), reserve_ports(NODES)
         self.nodes: dict[int, Process] = {}
-        # The sessions that own exactly one partition or key.
-        self.owners: set[int] = set()
+        # The sessions that own exactly their share of the partitions or keys, and since when.
+        self.owners: dict[int, float] = {}
         self.renewals = self._writes = self._starts = 0
 
     @abstractmethod
@@ -58,6 +62,12 @@ class Cluster(ABC, Generic[C]):
     @abstractmethod
     async def open_writers(self, group: str, count: int) -> list[Writer]:
         """Connects writers to the group's leader, each for its own partition or key."""
+
+    async def spread_writers(self, count: int, groups: int) -> list[Writer]:
+        writers = []
+        for group in range(groups):
+            writers += await self.open_writers(f"offsets-{group}", count // groups)
+        return writers
 
     @contextmanager
     def run_nodes(self) -> Iterator[None]:
@@ -87,7 +97,7 @@ class Cluster(ABC, Generic[C]):
     async def retry_request(self, port: int, request: Callable[[C], Awaitable[T]]) -> T:
         while True:
             try:
-                with closing(await self.protocol.open(port)) as connection:
+                with closing(await self.protocol.open(port, self.tls)) as connection:
                     return await asyncio.wait_for(request(connection), 2)
             except FAILURES:
                 self.check_nodes()
@@ -147,18 +157,23 @@ class Baton(Cluster[Http]):
             path = f"/v1/groups/{group}/members/m/heartbeat"
             if not (topics := (await connection.call("POST", path, body))["assignment"]):
                 raise RetriableError("the leader does not know the topic yet")
+            port = connection.leader_port
             return [
-                OffsetWriter(connection.leader_port, group, INCARNATION, p["partition"], p["token"])
+                OffsetWriter(port, self.tls, group, INCARNATION, p["partition"], p["token"])
                 for p in topics[0]["partitions"][:count]
             ]
 
         return await self.retry_request(self.ports[0], join)
 
     async def hold_session(self, number: int) -> None:
-        port, path = self.ports[number % NODES], f"/v1/groups/idle/members/m{number}/heartbeat"
+        await self.hold_member("idle", "slots", number, 1)
+
+    async def hold_member(self, group: str, topic: str, number: int, share: int) -> None:
+        """Runs a member, which is among `owners` while it has `share` partitions."""
+        port, path = self.ports[number % NODES], f"/v1/groups/{group}/members/m{number}/heartbeat"
         state = {"incarnation": secrets.token_hex(16), "member_epoch": 0, "assignment_revision": 0}
-        extra: dict[str, Any] = {"subscribed_topics": ["slots"], "owned": []}
-        connection = await Http.open(port)
+        extra: dict[str, Any] = {"subscribed_topics": [topic], "owned": []}
+        connection = await Http.open(port, self.tls)
         try:
             while True:
                 try:
@@ -171,19 +186,39 @@ class Baton(Cluster[Http]):
                 # The libraries shorten each poll by up to a tenth.
                 extra = {"wait_ms": random.randint(1_800, 2_000)}
                 if (topics := response["assignment"]) is not None:
-                    owned = [p["partition"] for topic in topics for p in topic["partitions"]]
+                    owned = [p["partition"] for entry in topics for p in entry["partitions"]]
                     state["assignment_revision"] = response["assignment_revision"]
-                    extra = {"owned": [{"topic": "slots", "partitions": owned}]}
-                    if len(owned) == 1:
-                        self.owners.add(number)
+                    extra = {"owned": [{"topic": topic, "partitions": owned}]}
+                    if len(owned) == share:
+                        self.owners.setdefault(number, monotonic())
                     else:
-                        self.owners.discard(number)
+                        self.owners.pop(number, None)
                 if connection.leader_port != port:
                     port = connection.leader_port
                     connection.close()
-                    connection = await Http.open(port)
+                    connection = await Http.open(port, self.tls)
         finally:
             connection.close()
+
+
+class TlsBaton(Baton):
+    """Clients and peers connect with TLS."""
+
+    @contextmanager
+    def run_nodes(self) -> Iterator[None]:
+        with TemporaryDirectory(prefix="certificates-") as folder:
+            self._certificates = Path(folder)
+            for arguments in (["ca"], ["node", "127.0.0.1"]):
+                command = [str(self.binary), "certificate", *arguments]
+                subprocess.run(command, cwd=folder, check=True, capture_output=True)
+            self.tls = ssl.create_default_context(cafile=self._certificates / "ca.pem")
+            with super().run_nodes():
+                yield
+
+    def build_arguments(self, node: int, data: Path) -> list[str]:
+        files = {"ca": "ca.pem", "cert": "127.0.0.1.pem", "key": "127.0.0.1.key"}
+        options = [f"--tls-{name}={self._certificates / file}" for name, file in files.items()]
+        return super().build_arguments(node, data) + options
 
 
 class Etcd(Cluster[Grpc]):
@@ -225,7 +260,7 @@ class Etcd(Cluster[Grpc]):
             await connection.call("KV/Put", {1: key, 2: b"m%d" % number, 3: lease})
             await connection.call("Watch/Watch", {1: encode_message({1: key})}, last=False)
             response = await connection.call("Lease/LeaseKeepAlive", {1: lease}, last=False)
-            self.owners.add(number)
+            self.owners[number] = monotonic()
             while response.get(3):  # The lease's time to live.
                 self.renewals += 1
                 await asyncio.sleep(KEEP_ALIVE_SECONDS)

@@ -1,15 +1,19 @@
-"""Concurrent writers for beside_etcd.py.
+"""Concurrent writers for beside_etcd.py and compare.py.
 
 Each writer has its own connection to the leader, and sends its next write when the last one is
 acknowledged. For Baton, that is a member's commit of one offset. For etcd, it is a put of one small
 key. The writers share the machine with the nodes, so they avoid asyncio and parse very little.
 """
 
+import heapq
+import random
 import select
 import socket
+import ssl
 import struct
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from time import monotonic, time_ns
 
 import beside_etcd_wire as wire
@@ -17,10 +21,24 @@ import beside_etcd_wire as wire
 RESPONSE_SECONDS = 10
 
 
+@dataclass
+class Run:
+    """The latency of each operation, and the time that all took, in seconds."""
+
+    latencies: list[float]
+    seconds: float
+
+    @property
+    def rate(self) -> float:
+        return len(self.latencies) / self.seconds
+
+
 class Writer(ABC):
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, tls: ssl.SSLContext | None = None) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")
         self.received = b""
 
     @abstractmethod
@@ -33,8 +51,16 @@ class Writer(ABC):
 
 
 class OffsetWriter(Writer):
-    def __init__(self, port: int, group: str, incarnation: str, partition: int, token: int) -> None:
-        super().__init__(port)
+    def __init__(
+        self,
+        port: int,
+        tls: ssl.SSLContext | None,
+        group: str,
+        incarnation: str,
+        partition: int,
+        token: int,
+    ) -> None:
+        super().__init__(port, tls)
         self._head = (
             f"PUT /v1/groups/{group}/offsets HTTP/1.1\r\nhost: localhost\r\n"
             "content-type: application/json\r\ncontent-length: %d\r\n\r\n"
@@ -94,17 +120,43 @@ class KeyWriter(Writer):
         return False
 
 
-def measure_rate(writers: Sequence[Writer], seconds: float) -> float:
-    """Returns the acknowledged writes per second, and closes the writers."""
+def for_seconds(seconds: float) -> Callable[[], bool]:
+    """A condition that holds for this long."""
+    end = monotonic() + seconds
+    return lambda: monotonic() < end
+
+
+def run_writers(writers: Sequence[Writer], goes_on: Callable[[], bool], pause: float = 0) -> Run:
+    """Writes while `goes_on` holds, and closes the writers.
+
+    `pause` is the mean time before each write. It varies, so that the writers do not fall in step.
+    """
     running = {writer.socket.fileno(): writer for writer in writers}
-    writes = 0
+    sent_at: dict[int, float] = {}
+    # A heap of the writers that pause, by the time of their next write.
+    pausing: list[tuple[float, int]] = []
+    latencies = []
+
+    def send(number: int) -> None:
+        sent_at[number] = monotonic()
+        running[number].send(time_ns() // 1_000)
+
+    def schedule(number: int) -> None:
+        if pause:
+            heapq.heappush(pausing, (monotonic() + pause * random.uniform(0.5, 1.5), number))
+        else:
+            send(number)
+
     began = monotonic()
     with select.epoll() as poll:
-        for writer in writers:
-            poll.register(writer.socket, select.EPOLLIN)
-            writer.send(time_ns() // 1_000)
+        for number in running:
+            poll.register(number, select.EPOLLIN)
+            schedule(number)
         while running:
-            if not (events := poll.poll(RESPONSE_SECONDS)):
+            while pausing and pausing[0][0] <= monotonic():
+                send(heapq.heappop(pausing)[1])
+            events = poll.poll(max(pausing[0][0] - monotonic(), 0) if pausing else RESPONSE_SECONDS)
+            if not events and not pausing:
                 raise RuntimeError(f"no write was acknowledged for {RESPONSE_SECONDS} s")
             for number, _ in events:
                 writer = running[number]
@@ -113,9 +165,10 @@ def measure_rate(writers: Sequence[Writer], seconds: float) -> float:
                 writer.received += data
                 if not writer.take_response():
                     continue
-                writes += 1
-                if monotonic() < began + seconds:
-                    writer.send(time_ns() // 1_000)
+                latencies.append(monotonic() - sent_at[number])
+                if goes_on():
+                    schedule(number)
                 else:
+                    poll.unregister(number)
                     running.pop(number).socket.close()
-    return writes / (monotonic() - began)
+    return Run(latencies, monotonic() - began)

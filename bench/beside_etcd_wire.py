@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import ssl
 import struct
 from collections.abc import Mapping
 from itertools import islice
@@ -33,8 +34,8 @@ class Connection:
         self._reader, self._writer = reader, writer
 
     @classmethod
-    async def open(cls: type[C], port: int) -> C:
-        return cls(*await asyncio.open_connection("127.0.0.1", port))
+    async def open(cls: type[C], port: int, tls: ssl.SSLContext | None = None) -> C:
+        return cls(*await asyncio.open_connection("127.0.0.1", port, ssl=tls))
 
     def close(self) -> None:
         self._writer.close()
@@ -53,8 +54,8 @@ class Http(Connection):
         head = await self._reader.readuntil(b"\r\n\r\n")
         status, *lines = head.decode().lower().strip().split("\r\n")
         self._headers = dict(line.split(": ", 1) for line in lines)
-        content = await self._reader.readexactly(int(self._headers["content-length"]))
-        response: dict[str, Any] = json.loads(content)
+        content = await self._reader.readexactly(int(self._headers.get("content-length", 0)))
+        response: dict[str, Any] = json.loads(content or "{}")
         if not status.split()[1].startswith("2"):
             error = RetriableError if response.get("retriable") else RuntimeError
             raise error(f"{method} {path} failed: {response}")
