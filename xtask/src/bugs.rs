@@ -122,7 +122,7 @@ fn find_by_tests(is_chosen: impl Fn(&str) -> bool) -> Result<()> {
 }
 
 /// Fails unless default runs of `baton stress` report its own bugs, and the second owner of bug 2.
-pub fn find_by_stress() -> Result<()> {
+fn find_by_stress() -> Result<()> {
     patch_copy()?;
     run_command(&mut in_copy(cargo_command(SERVER)))?;
     // Both builds use the same path, and no other test may start the patched server.

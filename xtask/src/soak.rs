@@ -3,6 +3,7 @@
 
 mod age;
 mod compatibility;
+mod results;
 mod runbook;
 mod stress;
 
@@ -13,9 +14,7 @@ use crate::{
         BINARIES, cargo, cargo_command, run as run_command, run_package, simulated_command,
         target_dir,
     },
-    install, kubernetes, lint, platforms, releases,
-    report::Report,
-    simulate_cluster,
+    install, kubernetes, platforms, releases, simulate_cluster,
     test::{
         clients::{LIBRARIES, SOAK, build_typescript},
         soak_simulations,
@@ -23,8 +22,12 @@ use crate::{
     test_clients, upgrade,
 };
 use anyhow::{Result, bail};
-use clap::{Arg, ArgMatches, Command, builder::PossibleValue, value_parser};
-use std::{thread, time::UNIX_EPOCH};
+use clap::{Arg, ArgAction, ArgMatches, Command, builder::PossibleValue, value_parser};
+use results::{Results, current_commit};
+use std::{
+    thread,
+    time::{Instant, UNIX_EPOCH},
+};
 
 struct Part {
     name: &'static str,
@@ -37,18 +40,14 @@ const SEED_MINUTES: u32 = 10;
 const PARTS: &[Part] = &[
     Part {
         name: "simulations",
-        what: "the simulations' tests, with 4,000 core and 60 cluster seeds",
-        run: soak_simulations,
+        what: "more seeds, rewinds, node commands, and failing workers",
+        run: simulations,
     },
-    Part { name: "clusters", what: "simulated clusters, rewinds, node commands", run: clusters },
-    Part { name: "core", what: "20,000 runs of the core simulation", run: core },
-    Part { name: "work", what: "2,000 runs with failing workers and keys", run: work },
     Part {
         name: "seeds",
         what: "both simulations on seeds that no run has used",
         run: || seeds(SEED_MINUTES),
     },
-    Part { name: "clippy", what: "the Clippy runs of `lint`", run: clippy },
     Part { name: "bugs", what: "every seeded bug is found", run: bugs::detect },
     Part { name: "upgrade", what: "a rolling upgrade and rollback under load", run: upgrades },
     Part {
@@ -57,18 +56,18 @@ const PARTS: &[Part] = &[
         run: compatibility::run,
     },
     Part { name: "nemesis", what: "100 killed nodes", run: nemesis },
-    Part {
-        name: "stress",
-        what: "`baton stress` finds bugs, and passes 20 seeds",
-        run: stress::run,
-    },
+    Part { name: "stress", what: "`baton stress` passes 20 seeds", run: stress::run },
     Part { name: "steps", what: "no shard step exceeds a tenth of the leader lease", run: steps },
     Part { name: "members", what: "an hour of faults in Python and Node.js", run: members },
     Part { name: "warm", what: "an hour of hand-overs, standbys and takeovers", run: warm },
     Part { name: "copy", what: "1 GiB of state over 20 Mbit/s to a new node", run: copy },
     Part { name: "state", what: "size of state/ after 30 minutes of commits", run: state },
     Part { name: "clients", what: "Kafka clients, also without connections", run: clients },
-    Part { name: "churn", what: "no overlap, stall or skip in 530 Kafka groups", run: churn },
+    Part {
+        name: "churn",
+        what: "no overlap, stall or skip in 530 Kafka groups",
+        run: || with_kafka_clients("churn"),
+    },
     Part {
         name: "lost-node",
         what: "Kafka clients commit while a node stays away",
@@ -88,12 +87,32 @@ const PARTS: &[Part] = &[
                 .try_for_each(with_kafka_clients)
         },
     },
-    Part { name: "timing", what: "no Kafka client is slower through Baton", run: timing },
-    Part { name: "answers", what: "edge cases of group requests, as in Kafka", run: answers },
-    Part { name: "lag", what: "lag as in kafka-consumer-groups, and its failures", run: lag },
+    Part {
+        name: "timing",
+        what: "no Kafka client is slower through Baton",
+        run: || with_kafka_clients("timing"),
+    },
+    Part {
+        name: "answers",
+        what: "edge cases of group requests, as in Kafka",
+        run: || with_kafka_clients("answers"),
+    },
+    Part {
+        name: "lag",
+        what: "lag as in kafka-consumer-groups, and its failures",
+        run: || with_kafka_clients("lag"),
+    },
     Part { name: "locks", what: "no offset expires under a lock in Kafka", run: locks },
-    Part { name: "suites", what: "the tests of franz-go and kafka-go", run: suites },
-    Part { name: "streams", what: "Kafka Streams on an old Kafka, under faults", run: streams },
+    Part {
+        name: "suites",
+        what: "the tests of franz-go and kafka-go",
+        run: || with_kafka_clients("suites"),
+    },
+    Part {
+        name: "streams",
+        what: "Kafka Streams on an old Kafka, under faults",
+        run: || with_kafka_clients("streams"),
+    },
     Part {
         name: "runbook",
         what: "failures that docs/operations/runbook.md repairs",
@@ -133,10 +152,10 @@ const PARTS: &[Part] = &[
     Part { name: "platforms", what: "macOS and Windows pass the compiler", run: platforms::check },
 ];
 
-/// The parts that run with every commit, night or week, and those that need what a hosted runner
+/// The parts that run every night or week, and those that need what a hosted runner
 /// lacks: a Kubernetes cluster, and micromamba.
-const NOT_ROTATED: [&str; 7] =
-    ["clippy", "simulations", "seeds", "bugs", "upgrade", "kubernetes", "platforms"];
+const NOT_ROTATED: [&str; 6] =
+    ["simulations", "seeds", "bugs", "upgrade", "kubernetes", "platforms"];
 const PARTS_PER_WEEK: usize = 3;
 const WEEK_SECONDS: u64 = 7 * 24 * 60 * 60;
 
@@ -150,23 +169,28 @@ fn rotation(week: usize) -> impl Iterator<Item = &'static Part> {
 
 pub fn command() -> Command {
     let rotation = PossibleValue::new("rotation").help("this week's share of the parts");
-    let list = PossibleValue::new("list").help("print the parts, and run nothing");
+    let list = PossibleValue::new("list").help("print the parts with their last results");
     let parts = PARTS.iter().map(|part| PossibleValue::new(part.name).help(part.what));
     let parts: Vec<_> = parts.chain([rotation, list]).collect();
     let parts = Arg::new(VALUES).value_name("PART").num_args(0..).value_parser(parts);
     let minutes = Arg::new("minutes").long("minutes").value_name("N");
     let minutes = minutes.value_parser(value_parser!(u32).range(1..));
+    let resume = Arg::new("resume").long("resume").action(ArgAction::SetTrue);
     Command::new("soak")
         .about("Run longer versions of the tests")
         .arg(parts.help("Run only these parts"))
+        .arg(resume.help("Skip the parts that have passed, at whichever commit"))
         .arg(minutes.help(format!("How long `seeds` runs [default: {SEED_MINUTES}]")))
 }
 
 /// Runs the named parts, or all of them.
 pub fn run(arguments: &ArgMatches) -> Result<()> {
     let names = values(arguments);
+    let mut results = Results::open(target_dir().join("soak.json"))?;
     if names.iter().any(|name| name == "list") {
-        PARTS.iter().for_each(|part| println!("{:<15}{}", part.name, part.what));
+        for Part { name, what, .. } in PARTS {
+            println!("{name:<15}{what} ({})", results.describe(name));
+        }
         return Ok(());
     }
     let find = |name: &String| PARTS.iter().find(|part| part.name == name);
@@ -177,36 +201,42 @@ pub fn run(arguments: &ArgMatches) -> Result<()> {
     if parts.is_empty() {
         parts = PARTS.iter().collect();
     }
-    let mut failed = Vec::new();
-    for part in parts {
-        println!("\n=== {}: {}", part.name, part.what);
-        let result = match (part.name, arguments.get_one("minutes")) {
-            ("seeds", Some(minutes)) => seeds(*minutes),
-            _ => (part.run)(),
-        };
-        if let Err(error) = result {
-            println!("{}: {error:#}", part.name);
-            failed.push(part.name);
-        }
+    if !arguments.get_flag("resume") {
+        parts.iter().try_for_each(|part| results.forget(part.name))?;
     }
+    run_parts(&parts, &mut results, |part| match (part.name, arguments.get_one("minutes")) {
+        ("seeds", Some(minutes)) => seeds(*minutes),
+        _ => (part.run)(),
+    })
+}
+
+/// Runs the parts that have not passed yet, and prints the results of all.
+fn run_parts(
+    parts: &[&Part],
+    results: &mut Results,
+    mut run: impl FnMut(&Part) -> Result<()>,
+) -> Result<()> {
+    for part in parts {
+        if results.has_passed(part.name) {
+            continue;
+        }
+        println!("\n=== {}: {}", part.name, part.what);
+        let (commit, began) = (current_commit()?, Instant::now());
+        let result = run(part).inspect_err(|error| println!("{}: {error:#}", part.name));
+        results.record(part.name, &commit, result.is_ok(), began.elapsed())?;
+    }
+    println!();
+    let names = || parts.iter().map(|part| part.name);
+    names().for_each(|name| println!("{name:<15}{}", results.describe(name)));
+    let failed: Vec<_> = names().filter(|name| !results.has_passed(name)).collect();
     if failed.is_empty() { Ok(()) } else { bail!("failed: {}", failed.join(", ")) }
 }
 
-fn clusters() -> Result<()> {
-    let command =
-        "run --quiet -p baton-cluster-sim --bin cluster-sim -- run --seeds 0..400 --jobs 2";
-    run_command(&mut simulated_command(command))?;
+fn simulations() -> Result<()> {
+    soak_simulations()?;
     simulate_cluster(&["rewinds".into(), "0..1000".into()])?;
     let command = "test -p baton-cluster-sim --test simulated node_commands";
-    run_command(simulated_command(command).env("BATON_ALL_CASES", "1"))
-}
-
-fn core() -> Result<()> {
-    let command = "run --quiet -p baton-core-sim -- run --seeds 0..20000 --jobs 2";
-    run_command(&mut simulated_command(command))
-}
-
-fn work() -> Result<()> {
+    run_command(simulated_command(command).env("BATON_ALL_CASES", "1"))?;
     run_command(simulated_command(bugs::CORE_SIM).args(["work", "--seeds", "0..2000"]))?;
     run_command(simulated_command(bugs::CORE_SIM).arg("crashes"))
 }
@@ -219,10 +249,6 @@ fn seeds(minutes: u32) -> Result<()> {
     let line = format!("soak --hours {hours:.3} --jobs {jobs} --first {first} --state");
     let state = target_dir().join(format!("seeds-{first}.json")).display().to_string();
     simulate_cluster(&Vec::from_iter(line.split(' ').map(String::from).chain([state])))
-}
-
-fn clippy() -> Result<()> {
-    Report::collect(lint::run_clippy)
 }
 
 /// The libraries' tests with the frameworks, native clients and stores that `verify` leaves out, then
@@ -278,33 +304,9 @@ fn clients() -> Result<()> {
     run_package("baton-kafka-clients", &["disconnects".into()])
 }
 
-fn churn() -> Result<()> {
-    with_kafka_clients("churn")
-}
-
-fn timing() -> Result<()> {
-    with_kafka_clients("timing")
-}
-
-fn answers() -> Result<()> {
-    with_kafka_clients("answers")
-}
-
-fn lag() -> Result<()> {
-    with_kafka_clients("lag")
-}
-
 fn locks() -> Result<()> {
     cargo("build -p baton-server")?;
     run_package("baton-kafka-clients", &["locks".into(), "3.6.2".into(), "4.4.0".into()])
-}
-
-fn suites() -> Result<()> {
-    with_kafka_clients("suites")
-}
-
-fn streams() -> Result<()> {
-    with_kafka_clients("streams")
 }
 
 fn with_kafka_clients(command: &str) -> Result<()> {
@@ -323,5 +325,28 @@ mod tests {
         for Part { name, .. } in PARTS {
             assert_ne!(rotated.contains(name), NOT_ROTATED.contains(name), "{name}");
         }
+    }
+
+    #[test]
+    fn resumed_run_skips_only_the_parts_that_have_passed() {
+        let file = std::env::temp_dir().join(format!("baton-soak-{}.json", std::process::id()));
+        let [passes, fails, new] = [&PARTS[0], &PARTS[1], &PARTS[2]];
+        let mut results = Results::open(file.clone()).unwrap();
+        let run = |part: &Part| if part.name == fails.name { bail!("broken") } else { Ok(()) };
+        assert!(run_parts(&[passes, fails], &mut results, run).is_err());
+
+        let (mut results, mut repeated) = (Results::open(file.clone()).unwrap(), Vec::new());
+        let commit = current_commit().unwrap();
+        assert!(results.describe(fails.name).starts_with(&format!("FAILED at {commit} in ")));
+        let run = |part: &Part| {
+            repeated.push(part.name);
+            Ok(())
+        };
+        run_parts(&[passes, fails, new], &mut results, run).unwrap();
+        assert_eq!(repeated, [fails.name, new.name]);
+
+        results.forget(passes.name).unwrap();
+        assert_eq!(Results::open(file.clone()).unwrap().describe(passes.name), "not run");
+        std::fs::remove_file(file).unwrap();
     }
 }

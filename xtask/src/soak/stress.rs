@@ -1,12 +1,14 @@
-//! `baton stress` reports seeded bugs, and raises no false alarm on the real server.
+//! `baton stress` raises no false alarm. `bugs run` checks that it reports seeded bugs.
 
-use crate::{bugs, cargo::built};
+use crate::{
+    cargo::{built, cargo},
+    test::SERVER,
+};
 use anyhow::{Result, ensure};
 use std::{ops::Range, process::Command, thread};
 
 pub fn run() -> Result<()> {
-    // This builds the real server too.
-    bugs::find_by_stress()?;
+    cargo(SERVER)?;
     let mut failed = run_seeds(0..10, &[])?;
     println!("with all cores busy:");
     // On busy cores, the restart of all nodes can outlast a lease.
