@@ -132,7 +132,7 @@ final class Lease implements Guard.Owner {
           CALLER.set(this);
           task.run();
         }));
-        hasVirtualThreads = Threads.isVirtual(thread);
+        hasVirtualThreads = thread.isVirtual();
         thread.setName(name);
         thread.start();
       } catch (OutOfMemoryError | RuntimeException e) {
@@ -143,7 +143,7 @@ final class Lease implements Guard.Owner {
 
   /** For code without a guard at which to yield. As a virtual thread, it could starve handlers. */
   void spawnPreemptible(String name, Runnable task, Consumer<Throwable> ifNoThread) {
-    if (options.threadFactory != Threads.HANDLERS || !Threads.ARE_HANDLERS_VIRTUAL) {
+    if (options.threadFactory != Threads.HANDLERS) {
       spawn(name, task, ifNoThread);
       return;
     }

@@ -55,7 +55,7 @@ final class Log {
   }
 
   private synchronized void add(Line line) {
-    Line last = lines.isEmpty() ? null : lines.get(lines.size() - 1);
+    Line last = lines.isEmpty() ? null : lines.getLast();
     if (last != null && last.places != null && line.places != null
         && last.message.equals(line.message)) {
       last.places.addAll(line.places);

@@ -252,9 +252,8 @@ public final class MemberOptions {
     }
 
     /**
-     * Creates the threads for handlers, prepare and discard. Default: virtual threads if the
-     * runtime has them, except for prepare. Virtual threads are not time-sliced, so long
-     * computations need platform threads.
+     * Creates the threads for handlers, prepare and discard. Default: virtual threads, except for
+     * prepare. Virtual threads are not time-sliced, so long computations need platform threads.
      */
     public Builder setThreadFactory(ThreadFactory value) {
       threadFactory = Objects.requireNonNull(value);

@@ -78,9 +78,8 @@ final class Meter {
       return 0;
     }
     var threads = ManagementFactory.getThreadMXBean();
-    // The replacement of getId needs Java 19.
-    @SuppressWarnings("deprecation")
-    long cpu = threads.isThreadCpuTimeSupported() ? threads.getThreadCpuTime(thread.getId()) : -1;
+    long id = thread.threadId();
+    long cpu = threads.isThreadCpuTimeSupported() ? threads.getThreadCpuTime(id) : -1;
     if (cpu < 0) {
       return thread.isAlive() ? -1 : 0;
     }
@@ -104,6 +103,6 @@ final class Meter {
   }
 
   private static float clamp(double rate) {
-    return (float) Math.min(Math.max(rate, 0), RATE_MAX);
+    return (float) Math.clamp(rate, 0, RATE_MAX);
   }
 }

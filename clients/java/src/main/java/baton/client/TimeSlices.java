@@ -1,6 +1,5 @@
 package baton.client;
 
-import baton.client.internal.Threads;
 import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -30,7 +29,7 @@ final class TimeSlices {
   /** Pauses at the end of a slice, unless the handler has to stop. */
   void yieldIfDue(CountDownLatch stopped) {
     long now = System.nanoTime();
-    if (now - began < SLICE || !Threads.isVirtual(Thread.currentThread())) {
+    if (now - began < SLICE || !Thread.currentThread().isVirtual()) {
       return;
     }
     try {

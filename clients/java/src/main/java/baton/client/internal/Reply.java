@@ -110,7 +110,7 @@ final class Reply {
     List<String> codings = new ArrayList<>(elements("Transfer-Encoding"));
     codings.remove("identity");
     List<String> lengths = elements("Content-Length").stream().distinct().toList();
-    if (!codings.isEmpty() && codings.get(codings.size() - 1).equals("chunked")) {
+    if (!codings.isEmpty() && codings.getLast().equals("chunked")) {
       isLast |= !lengths.isEmpty();
       readChunks(in);
     } else if (!codings.isEmpty() || lengths.isEmpty()) {

@@ -13,24 +13,13 @@ public final class Threads {
   /** Platform threads for requests. */
   public static final Executor IO = Executors.newCachedThreadPool(daemons("baton-io"));
 
-  /** For the user's code: virtual threads if the runtime has them. */
-  public static final ThreadFactory HANDLERS = virtualOrPlatform();
-
-  public static final boolean ARE_HANDLERS_VIRTUAL = isVirtual(HANDLERS.newThread(() -> {}));
+  /** For the user's code. */
+  public static final ThreadFactory HANDLERS = Thread.ofVirtual().factory();
 
   private Threads() {}
 
   public static ThreadFactory daemons(String name) {
-    return task -> {
-      Thread thread = new Thread(task, name);
-      thread.setDaemon(true);
-      return thread;
-    };
-  }
-
-  /** Thread.isVirtual needs Java 21. */
-  public static boolean isVirtual(Thread thread) {
-    return thread.getClass().getName().equals("java.lang.VirtualThread");
+    return Thread.ofPlatform().name(name).daemon().factory();
   }
 
   /** Runs tasks in order, on a thread that ends when it is idle. */
@@ -62,16 +51,6 @@ public final class Threads {
       if (isInterrupted) {
         Thread.currentThread().interrupt();
       }
-    }
-  }
-
-  private static ThreadFactory virtualOrPlatform() {
-    try {
-      Object builder = Thread.class.getMethod("ofVirtual").invoke(null);
-      return (ThreadFactory)
-          Class.forName("java.lang.Thread$Builder").getMethod("factory").invoke(builder);
-    } catch (ReflectiveOperationException e) {
-      return daemons("baton-handler");
     }
   }
 }
