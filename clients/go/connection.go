@@ -70,7 +70,7 @@ func (c Connection) readCA(s *transport.Settings) (err error) {
 
 func (c Connection) readServers(s *transport.Settings) error {
 	given := cmp.Or(strings.Join(c.Servers, ","), variable("BATON_SERVERS"), "127.0.0.1:7600")
-	for _, address := range strings.Split(given, ",") {
+	for address := range strings.SplitSeq(given, ",") {
 		if address = strings.TrimSpace(address); address == "" {
 			continue
 		}

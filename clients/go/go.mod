@@ -1,3 +1,3 @@
 module baton
 
-go 1.22
+go 1.27

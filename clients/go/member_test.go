@@ -274,9 +274,7 @@ func singletonRunsOnce(t *testing.T, c Connection) {
 	var running, runs atomic.Int64
 	var all sync.WaitGroup
 	for range 3 {
-		all.Add(1)
-		go func() {
-			defer all.Done()
+		all.Go(func() {
 			ctx, leave := context.WithTimeout(context.Background(), time.Minute)
 			defer leave()
 			err := Singleton(ctx, Options{Connection: c, Group: "job"}, func(ctx context.Context, _ *Guard) error {
@@ -291,7 +289,7 @@ func singletonRunsOnce(t *testing.T, c Connection) {
 			if err != nil {
 				t.Error(err)
 			}
-		}()
+		})
 	}
 	if all.Wait(); runs.Load() < 3 {
 		t.Error(runs.Load())

@@ -161,8 +161,7 @@ func withRouteTimeout(ctx context.Context) (context.Context, context.CancelFunc)
 }
 
 func isConnectionError(err error) bool {
-	var network *net.OpError
-	if errors.As(err, &network) {
+	if network, ok := errors.AsType[*net.OpError](err); ok {
 		return network.Op == "dial" || !network.Timeout()
 	}
 	// net/http does not export its error for a connection that the server has closed while it was idle.

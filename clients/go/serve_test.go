@@ -96,14 +96,12 @@ func noRequestRunsOnceTheHandlerMustStop(t *testing.T, c Connection) {
 			}
 			return nil
 		}
-		clients.Add(1)
-		go func() {
-			defer clients.Done()
+		clients.Go(func() {
 			for !member.Ended() {
 				_ = Serve(member, key, request)
 				time.Sleep(time.Millisecond)
 			}
-		}()
+		})
 	}
 	eventually(t, "all requests run", func() bool { return admitted.Load() == int64(len(keys)) })
 	if err := leave(); err != nil || admitted.Load() != int64(len(keys)) {

@@ -42,7 +42,7 @@ func TestTheVerdictsAreAsPinnedInEveryOrder(t *testing.T) {
 		"failed":  {isDone: true, err: errors.New("refused")},
 		"pending": {},
 	}
-	for _, line := range strings.Split(strings.TrimSpace(string(text)), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(string(text)), "\n") {
 		var pinned struct {
 			Answers []string
 			Verdict verdict

@@ -13,16 +13,14 @@ import (
 // changeKeys makes all of CHANGES at the same time.
 func changeKeys(ctx context.Context) {
 	var running sync.WaitGroup
-	for _, request := range strings.Fields(os.Getenv("CHANGES")) {
-		running.Add(1)
-		go func() {
-			defer running.Done()
+	for request := range strings.FieldsSeq(os.Getenv("CHANGES")) {
+		running.Go(func() {
 			if err := change(ctx, strings.Split(request, ":")); err != nil {
 				fmt.Println("changed", request, codeOf(err))
 			} else {
 				fmt.Println("changed", request, "ok")
 			}
-		}()
+		})
 	}
 	running.Wait()
 }
