@@ -5,13 +5,13 @@
 import { build } from 'esbuild';
 import { execFileSync } from 'node:child_process';
 import { rm, writeFile } from 'node:fs/promises';
-import { createRequire } from 'node:module';
 
-const compiler = createRequire(import.meta.url).resolve('typescript/bin/tsc');
+// The package named `typescript` is version 6, because typescript-eslint needs its API.
+const compiler = 'node_modules/typescript-7/bin/tsc';
 const tsc = (...args) => execFileSync(process.execPath, [compiler, ...args], { stdio: 'inherit' });
 
 tsc();
-tsc('--module', 'commonjs', '--moduleResolution', 'node10', '--outDir', 'dist/cjs', '--noCheck');
+tsc('--module', 'commonjs', '--moduleResolution', 'bundler', '--outDir', 'dist/cjs', '--noCheck');
 await writeFile('dist/cjs/package.json', '{ "type": "commonjs" }\n');
 
 const { outputFiles } = await build({
@@ -19,7 +19,7 @@ const { outputFiles } = await build({
   bundle: true,
   platform: 'node',
   format: 'cjs',
-  target: 'node20',
+  target: 'node26',
   write: false,
 });
 const code = JSON.stringify(outputFiles[0].text);

@@ -1,4 +1,5 @@
 // The partition that Kafka producers choose for a key.
+import { crc32 } from 'node:zlib';
 
 /** `murmur2` as in Java and kafkajs, `crc32` as in librdkafka. */
 export type Hash = 'murmur2' | 'crc32';
@@ -21,14 +22,4 @@ function murmur2(bytes: Buffer): number {
   if (tail > 0) hash = Math.imul(hash ^ bytes.readUIntLE(end, tail), M);
   hash = Math.imul(hash ^ (hash >>> 13), M);
   return hash ^ (hash >>> 15);
-}
-
-/** `zlib.crc32` needs Node.js 20.15. */
-function crc32(bytes: Buffer): number {
-  let crc = -1;
-  for (const byte of bytes) {
-    crc ^= byte;
-    for (let bit = 0; bit < 8; bit += 1) crc = (crc >>> 1) ^ (crc & 1 ? 0xedb88320 : 0);
-  }
-  return ~crc >>> 0;
 }

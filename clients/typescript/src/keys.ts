@@ -172,11 +172,15 @@ function queryOf({ force, restore = true }: { force?: unknown; restore?: unknown
   return `?restore=${String(restore)}${force === true ? '&force=true' : ''}`;
 }
 
+function has(value: unknown, property: PropertyKey): boolean {
+  return property in (Object(value) as object);
+}
+
 function specsOf(keys: KeySpecs, defaults: Omit<KeySpec, 'key'>): KeySpec[] {
-  const isOne = typeof keys === 'string' || !(Symbol.iterator in Object(keys));
+  const isOne = typeof keys === 'string' || !has(keys, Symbol.iterator);
   const items = (isOne ? [keys] : [...(keys as Iterable<unknown>)]) as (string | KeySpec)[];
   return items.map((item) => {
-    const spec = 'key' in Object(item) ? (item as KeySpec) : { key: item as string };
+    const spec = has(item, 'key') ? (item as KeySpec) : { key: item as string };
     const { key, value = defaults.value, pool = defaults.pool, weight = defaults.weight } = spec;
     checkKey(key);
     // JSON would turn NaN into null, which means no weight.
@@ -188,7 +192,7 @@ function specsOf(keys: KeySpecs, defaults: Omit<KeySpec, 'key'>): KeySpec[] {
 }
 
 function listOf(names: Names): string[] {
-  if (!(Symbol.iterator in Object(names))) {
+  if (!has(names, Symbol.iterator)) {
     throw invalidSetting('the keys must be a name, or an array or another iterable of names');
   }
   const all = typeof names === 'string' ? [names] : [...names];

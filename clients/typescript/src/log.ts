@@ -31,7 +31,7 @@ export class Log {
 
   constructor(
     private readonly group: string,
-    private readonly logger: Logger = STDERR,
+    private readonly logger = STDERR,
   ) {}
 
   write(level: keyof Logger, text: string, error?: unknown): void {

@@ -72,6 +72,7 @@ export class Member<State = void> {
     this.group = options.group;
     this.#options = { ...options };
     this.#shutdownTimeout = options.shutdownTimeout ?? 25_000;
+    // eslint-disable-next-line @typescript-eslint/no-unnecessary-condition -- may be null
     this.log = new Log(options.group, options.logger ?? undefined);
     for (const name of unknown)
       this.log.write('warn', `the option ${name} is unknown and will be ignored`);
@@ -82,8 +83,10 @@ export class Member<State = void> {
       join: {
         keys: options.keys || undefined,
         singleton,
+        // eslint-disable-next-line @typescript-eslint/no-unnecessary-condition -- may be null
         address: options.address ?? undefined,
         prepares: options.prepare ? true : undefined,
+        // eslint-disable-next-line @typescript-eslint/no-unnecessary-condition -- may be null
         max_partitions: options.maxPartitions ?? undefined,
         pools: options.pools ? [options.pools].flat() : undefined,
       },
@@ -120,14 +123,10 @@ export class Member<State = void> {
       progressTimeout: options.progressTimeout ?? Infinity,
     });
     this.#thread = startThread(workerData);
-    let joined: () => void = () => undefined;
-    this.ended = this.#followThread(Math.min(LOOP_INTERVAL, workerData.stallTimeout / 4), () => {
-      joined();
-    });
-    this.joined = new Promise((resolve, reject) => {
-      joined = resolve;
-      this.ended.catch(reject);
-    });
+    const { promise, resolve, reject }: PromiseWithResolvers<void> = Promise.withResolvers();
+    this.ended = this.#followThread(Math.min(LOOP_INTERVAL, workerData.stallTimeout / 4), resolve);
+    this.ended.catch(reject);
+    this.joined = promise;
     this.joined.catch(() => undefined);
     if (options.signal) this.#leaveAt(options.signal);
   }

@@ -68,6 +68,7 @@ export class Router {
     options: RouterOptions = {},
   ) {
     checkConnection(group, options);
+    // eslint-disable-next-line @typescript-eslint/no-unnecessary-condition -- may be null
     this.#topic = options.topic ?? undefined;
     this.#hash = options.hash ?? 'murmur2';
     if (this.#topic !== undefined && !isTopic(this.#topic)) {

@@ -1,8 +1,7 @@
 // Gives every test a deadline: `node --import ./test/deadline.js --test`.
 //
-// In Node.js 20, `--test-timeout` limits a whole file and names no test, and a test's own `timeout`
-// cannot interrupt a synchronous loop. So a thread watches the tests. At the deadline it names the
-// test, and kills the file's process with all its descendants.
+// `--test-timeout` cannot interrupt a synchronous loop, so a thread watches the tests. At the
+// deadline it names the test, and kills the file's process with all its descendants.
 import { readdirSync, readFileSync, writeSync } from 'node:fs';
 import { afterEach, beforeEach } from 'node:test';
 import { clearTimeout, setTimeout } from 'node:timers';

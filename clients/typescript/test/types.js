@@ -44,8 +44,8 @@ run((_, state) => state.name.length, { group: 'g', keys: true, prepare: load, di
 run((_, state: number) => state, { group: 'g', keys: true, prepare: load });
 consume(new Kafka({ brokers: [] }).consumer({ groupId: 'g' }), (record) => record.value?.length, options);
 `;
-const tsc = (...args) =>
-  node(join(modules, 'typescript/bin/tsc'), '--strict', '--noEmit', '--target', 'es2022', ...args);
+const OPTIONS = ['--strict', '--noEmit', '--target', 'es2025', '--types', 'node'];
+const tsc = (...args) => node(join(modules, 'typescript-7/bin/tsc'), ...OPTIONS, ...args);
 
 test('strict TypeScript compiles as ESM and as CommonJS', () => {
   write({ 'typed.mts': TYPED, 'typed.cts': TYPED, 'typed.ts': TYPED });
