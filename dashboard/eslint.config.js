@@ -4,10 +4,11 @@ import { createRequire } from 'node:module';
 
 const require = createRequire(new URL('../clients/typescript/', import.meta.url));
 const js = require('@eslint/js');
+const { defineConfig } = require('eslint/config');
 const ts = require('typescript-eslint');
 const globals = require('globals');
 
-export default ts.config(
+export default defineConfig(
   { ignores: ['build/', 'dist/'] },
   js.configs.recommended,
   { files: ['src/**/*.{ts,tsx}'], extends: [ts.configs.recommended] },

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { buildLanes, joinRecords } from '../build/ownership.js';
 import { Member, request, tenants, until } from './cluster.js';
-import './group-by.js';
 
 /** Changes a group's keys and members, and returns its assignment after each step. */
 async function play(url, group, size) {

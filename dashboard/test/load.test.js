@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { axisEnd, buildBars, buildMarks } from '../build/load.js';
-import './group-by.js';
 
 const key = (key, member_id, load) => ({ topic: '@keys', key, member_id, load, share: load / 100 });
 const member = (member_id, load, partitions) => ({ member_id, load, partitions });

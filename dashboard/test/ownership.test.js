@@ -10,7 +10,6 @@ import {
   foldLanes,
   pauses,
 } from '../build/ownership.js';
-import './group-by.js';
 
 const SESSION = 15_000;
 const group = (members = [], type = 'consumer', stuck_because = []) => ({
