@@ -29,16 +29,15 @@ from contextlib import aclosing, asynccontextmanager, closing
 from itertools import pairwise
 from pathlib import Path
 from time import monotonic
-from typing import Any, TypeVar
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "clients" / "scenarios"))
 
 from beside_etcd_clusters import KEEP_ALIVE_SECONDS, NODES, SESSIONS, Baton, Cluster, Etcd  # noqa: E402
 from beside_etcd_commits import measure_rate  # noqa: E402
-from beside_etcd_wire import FAILURES, C  # noqa: E402
+from beside_etcd_wire import FAILURES, Connection  # noqa: E402
 
-T = TypeVar("T")
 # The figures of one system, by the title of their row.
 Column = dict[str, str]
 
@@ -54,7 +53,7 @@ COMMIT_CASES = [(1, 1), (32, 1), (128, 1), (32, 32), (128, 32)]
 COMMIT_SECONDS = 1
 
 
-async def measure_usage(cluster: Cluster[C], title: str) -> Column:
+async def measure_usage[C: Connection](cluster: Cluster[C], title: str) -> Column:
     await asyncio.sleep(SETTLE_SECONDS)
     began, cpu, renewals = monotonic(), cluster.cpu_seconds(), cluster.renewals
     await asyncio.sleep(WINDOW_SECONDS)
@@ -70,7 +69,7 @@ async def measure_usage(cluster: Cluster[C], title: str) -> Column:
     return column
 
 
-async def measure_sessions(cluster: Cluster[C]) -> Column:
+async def measure_sessions[C: Connection](cluster: Cluster[C]) -> Column:
     async def hold_session(number: int) -> None:
         # The starts are spread out, so that the renewals do not come in bursts.
         await asyncio.sleep(number / SESSIONS * KEEP_ALIVE_SECONDS)
@@ -96,7 +95,7 @@ async def measure_sessions(cluster: Cluster[C]) -> Column:
         await asyncio.gather(*sessions, return_exceptions=True)
 
 
-async def stream_writes(cluster: Cluster[C], node: int) -> AsyncGenerator[float, None]:
+async def stream_writes[C: Connection](cluster: Cluster[C], node: int) -> AsyncGenerator[float]:
     """Writes to `node` first, and yields the time of each acknowledgement."""
     while True:
         try:
@@ -111,7 +110,7 @@ async def stream_writes(cluster: Cluster[C], node: int) -> AsyncGenerator[float,
             await asyncio.sleep(PAUSE_SECONDS)
 
 
-async def measure_gap(cluster: Cluster[C]) -> float:
+async def measure_gap[C: Connection](cluster: Cluster[C]) -> float:
     """Kills the leader and restarts it once writes succeed again."""
     while True:
         await asyncio.sleep(random.uniform(1.5, 2))
@@ -131,11 +130,11 @@ async def measure_gap(cluster: Cluster[C]) -> float:
 
 
 async def measure_system(kind: type[Cluster[Any]], binary: Path, rounds: int) -> Column:
-    async def run_step(title: str, step: Awaitable[T]) -> T:
+    async def run_step[T](title: str, step: Awaitable[T]) -> T:
         print(f"{binary.name}: {title}", file=sys.stderr)
         try:
             return await asyncio.wait_for(step, STEP_LIMIT_SECONDS)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             raise RuntimeError(f"timed out after {STEP_LIMIT_SECONDS} s: {title}") from None
 
     cluster = kind(binary)
@@ -152,7 +151,7 @@ async def measure_system(kind: type[Cluster[Any]], binary: Path, rounds: int) ->
 
 
 @asynccontextmanager
-async def run_both(baton: Path, etcd: Path) -> AsyncGenerator[list[Cluster[Any]], None]:
+async def run_both(baton: Path, etcd: Path) -> AsyncGenerator[list[Cluster[Any]]]:
     clusters: list[Cluster[Any]] = [Baton(baton), Etcd(etcd)]
     with clusters[0].run_nodes(), clusters[1].run_nodes():
         for cluster in clusters:

@@ -8,15 +8,22 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from testkit import reserve_ports
 
 from beside_etcd_commits import KeyWriter, OffsetWriter, Writer
-from beside_etcd_wire import FAILURES, C, Grpc, Http, RetriableError, decode_message, encode_message
+from beside_etcd_wire import (
+    FAILURES,
+    Connection,
+    Grpc,
+    Http,
+    RetriableError,
+    decode_message,
+    encode_message,
+)
 from processes import Process
 
-T = TypeVar("T")
 NODES = 3
 SESSIONS = 1_000
 WRITERS_MAX = 128
@@ -26,7 +33,7 @@ SESSION_SECONDS = 15
 KEEP_ALIVE_SECONDS = SESSION_SECONDS / 3
 
 
-class Cluster(ABC, Generic[C]):
+class Cluster[C: Connection](ABC):
     """Nodes with default settings, each in its own process."""
 
     protocol: type[C]
@@ -84,7 +91,7 @@ class Cluster(ABC, Generic[C]):
             if node.process.poll() is not None:
                 raise RuntimeError(f"a node has exited:\n{node.log}")
 
-    async def retry_request(self, port: int, request: Callable[[C], Awaitable[T]]) -> T:
+    async def retry_request[T](self, port: int, request: Callable[[C], Awaitable[T]]) -> T:
         while True:
             try:
                 with closing(await self.protocol.open(port)) as connection:

@@ -5,9 +5,8 @@ import json
 import struct
 from collections.abc import Mapping
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any, Self
 
-C = TypeVar("C", bound="Connection")
 # A Protocol Buffers message, by field number.
 Fields = Mapping[int, int | bytes]
 
@@ -23,7 +22,7 @@ class RetriableError(Exception):
     """The node has rejected a request that may succeed later."""
 
 
-FAILURES = (RetriableError, OSError, EOFError, asyncio.TimeoutError)
+FAILURES = (RetriableError, OSError, EOFError, TimeoutError)
 
 
 class Connection:
@@ -33,7 +32,7 @@ class Connection:
         self._reader, self._writer = reader, writer
 
     @classmethod
-    async def open(cls: type[C], port: int) -> C:
+    async def open(cls, port: int) -> Self:
         return cls(*await asyncio.open_connection("127.0.0.1", port))
 
     def close(self) -> None:

@@ -17,7 +17,7 @@ use clap::Parser;
 /// The benchmarks behind docs/reference/performance.md.
 ///
 /// All commands except `balance` and `core` run the server that BATON names, or else the build in
-/// this program's folder: cargo build --release -p baton-server. A real Kafka needs Java 17 and
+/// this program's folder: cargo build --release -p baton-server. A real Kafka needs Java 25 and
 /// Maven.
 #[derive(Parser)]
 #[command(name = "baton-bench")]

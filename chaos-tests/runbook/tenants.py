@@ -26,7 +26,7 @@ baton.run(work, group=group, keys=True)
 """
 
 
-def start_worker(cluster: Cluster, group: str) -> "subprocess.Popen[bytes]":
+def start_worker(cluster: Cluster, group: str) -> subprocess.Popen[bytes]:
     library = str(ROOT / "clients" / "python" / "src")
     words = [sys.executable, "-B", "-c", WORKER, library, cluster.servers, group]
     return cluster.start_program(*words)

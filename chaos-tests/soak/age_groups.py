@@ -8,19 +8,18 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from cluster import PATIENCE, Cluster, wait_until
 from exhaust import Answer
 
-T = TypeVar("T")
 THREADS = 6
 COMMITTED_KEYS = 20
 LONG_SESSION_MS, SHORT_SESSION_MS = 1_800_000, 3_000
 SESSION_LOST = ("UNKNOWN_MEMBER", "FENCED_MEMBER_EPOCH", "FENCED_REMOVED", "FENCED_INCARNATION")
 
 
-def for_each(items: Iterable[T], action: Callable[[T], object]) -> None:
+def for_each[T](items: Iterable[T], action: Callable[[T], object]) -> None:
     pool = ThreadPoolExecutor(THREADS)
     try:
         list(pool.map(action, items))
@@ -87,7 +86,7 @@ class Record(NamedTuple):
     incomplete: bool
 
     @staticmethod
-    def parse(record: Answer) -> "Record":
+    def parse(record: Answer) -> Record:
         lists = [record.get(name) or [] for name in ("moved", "planned", "keys")]
         digest = hash(json.dumps(lists)) if any(lists) else None
         head = [record[name] for name in ("revision", "at_ms", "kind", "member_id", "cause")]

@@ -134,7 +134,7 @@ class Balanced:
             self.failures.append(f"baton {line} exits with {status}: {printed}")
         return printed
 
-    def start(self, line: str, expected: str) -> "subprocess.Popen[bytes]":
+    def start(self, line: str, expected: str) -> subprocess.Popen[bytes]:
         self.left = {name for name in self.left if not line.startswith(name)}
         before = len(self.log())
         variables = map("=".join, self.cluster.variables.items())

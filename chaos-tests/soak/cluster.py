@@ -127,7 +127,7 @@ class Node:
 class Cluster:
     """Three nodes with their data in one folder, and the programs that use them."""
 
-    all: ClassVar[list["Cluster"]] = []
+    all: ClassVar[list[Cluster]] = []
 
     def __init__(self, folder: Path, options: dict[str, str] | None = None) -> None:
         folder.mkdir(parents=True)
@@ -151,7 +151,7 @@ class Cluster:
         scheme = "https://" if "tls-ca" in self.nodes[0].options else ""
         return ",".join(scheme + node.http for node in self.nodes)
 
-    def start(self) -> "Cluster":
+    def start(self) -> Cluster:
         for node in self.nodes:
             node.start()
         self.wait_until_ready()
@@ -177,14 +177,14 @@ class Cluster:
         )
         return done.stdout
 
-    def start_program(self, *words: str) -> "subprocess.Popen[bytes]":
+    def start_program(self, *words: str) -> subprocess.Popen[bytes]:
         """A program that ends with the cluster."""
         with (self.folder / "programs.log").open("ab") as log:
             program = subprocess.Popen(words, stdout=log, stderr=log, env=clean_environment())
         self.programs.append(program)
         return program
 
-    def worker(self, name: str, topic: str = "orders") -> "subprocess.Popen[bytes]":
+    def worker(self, name: str, topic: str = "orders") -> subprocess.Popen[bytes]:
         """A member of the group `billing`."""
         options = [f"--servers={self.servers}", "--group=billing", f"--topic={topic}"]
         return self.start_program(BATON, "worker", f"--name={name}", *options)

@@ -40,7 +40,7 @@ class Namespace:
             "PATH": f"{programs}:{os.environ['PATH']}",
         }
 
-    def __enter__(self) -> "Namespace":
+    def __enter__(self) -> Namespace:
         self.run("kubectl create namespace NAMESPACE")
         self.run("kubectl label namespace NAMESPACE pod-security.kubernetes.io/enforce=restricted")
         return self
@@ -52,7 +52,7 @@ class Namespace:
         self.run("kubectl delete namespace NAMESPACE --wait=false")
 
     @contextmanager
-    def running(self, script: str) -> Iterator["subprocess.Popen[str]"]:
+    def running(self, script: str) -> Iterator[subprocess.Popen[str]]:
         with subprocess.Popen(
             ["bash", "-euo", "pipefail", "-c", script.replace("NAMESPACE", self.name)],
             cwd=self.folder,

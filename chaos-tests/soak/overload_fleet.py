@@ -79,7 +79,7 @@ class Fleet:
         for reader in self._readers:
             reader.start()
 
-    def __enter__(self) -> "Fleet":
+    def __enter__(self) -> Fleet:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -89,7 +89,7 @@ class Fleet:
             reader.join()
         assert not (found := self._seen.second_owners()), f"two owners: {found[:10]}"
 
-    def _read(self, process: "subprocess.Popen[str]") -> None:
+    def _read(self, process: subprocess.Popen[str]) -> None:
         for line in process.stdout or []:
             with self._lock:
                 self._seen.add(process.pid, line)

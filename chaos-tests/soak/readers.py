@@ -56,7 +56,7 @@ def cpu_seconds_until_idle(nodes: list[Node]) -> float:
     return last - first
 
 
-def longest_round(members: list[Member], readers: "Future[int]") -> float:
+def longest_round(members: list[Member], readers: Future[int]) -> float:
     """Keeps the small groups working until the readers are done."""
     longest = 0.0
     while not readers.done():

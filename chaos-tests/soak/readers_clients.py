@@ -24,7 +24,7 @@ class Read:
     # Whether the other nodes refuse the request instead of forwarding it.
     needs_leader: bool = False
     # These precede each measurement, because Kafka's members expire after 45 s.
-    heartbeats: tuple["Read", ...] = ()
+    heartbeats: tuple[Read, ...] = ()
 
 
 Reads = dict[str, Read]
@@ -82,7 +82,7 @@ async def receive(address: str, read: Read, pause: float = 0.0) -> int:
             await asyncio.sleep(pause)
             try:
                 end, part = part, await asyncio.wait_for(loop.sock_recv(connection, step), quiet)
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 return received
             if not part:
                 return received if expected is None and end.endswith(b"\r\n\r\n") else 0
@@ -114,6 +114,6 @@ async def crowd(kind: str, addresses: list[str], read: Read, seconds: float) -> 
             failed.result()
         return size
     finally:
-        # Before Python 3.12, `wait_for` can swallow a cancellation.
-        while running := [client for client in clients if client.cancel()]:
-            await asyncio.wait(running, timeout=0.1)
+        for client in clients:
+            client.cancel()
+        await asyncio.wait(clients)

@@ -39,7 +39,7 @@ def call(address, message, version):
             reader = connection.makefile("rb")
             length = reader.read(4)
             return reader.read(*struct.unpack(">i", length)) if length else "closed"
-        except socket.timeout:
+        except TimeoutError:
             return "no answer"
         except OSError:
             return "closed"

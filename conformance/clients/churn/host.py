@@ -32,7 +32,7 @@ class Host:
         self._log = log
 
     @classmethod
-    async def start(cls, command: list[str], log: Path) -> "Host":
+    async def start(cls, command: list[str], log: Path) -> Host:
         # Hundreds of client threads must not starve the relays, which share one thread.
         command = ["nice", "-n", "5", *command]
         with log.open("a") as errors:

@@ -101,7 +101,7 @@ def main() -> None:
     limit = TIME_LIMIT_S + TIME_PER_ROUND_S * len(rounds)
     try:
         asyncio.run(asyncio.wait_for(run.run_rounds(rounds), limit))
-    except asyncio.TimeoutError:
+    except TimeoutError:
         sys.exit(f"the run did not finish within {limit} s")
     finally:
         run.report.print_totals()

@@ -70,7 +70,7 @@ class KafkaPython(Transactions):
     async def commit(self):
         try:
             await asyncio.wait_for(asyncio.to_thread(self.transact, self.producer), self.TIMEOUT_S)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             self.producer = None
             raise
 

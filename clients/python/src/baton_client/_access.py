@@ -1,21 +1,19 @@
 """How a member reaches its cluster: addresses, the CA and the API token."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeAlias, TypedDict
+from typing import TypedDict
 from urllib.parse import quote, urlsplit
 
 from ._errors import InvalidSetting, MissingFile
 
 DEFAULT_PORT = 7600
 
-File: TypeAlias = str | os.PathLike[str]
+type File = str | os.PathLike[str]
 
 
 class ConnectionOptions(TypedDict, total=False):
@@ -116,7 +114,7 @@ class Access:
         """Picks up a rotated token. A file that is being replaced changes nothing."""
         try:
             self.token = self._read_token() or self.token
-        except (OSError, ValueError):
+        except OSError, ValueError:
             pass
 
     def reload_ca(self) -> None:

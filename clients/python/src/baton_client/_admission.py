@@ -1,7 +1,5 @@
 """Admits requests to the state that a handler has published, and tracks the running ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

@@ -4,8 +4,6 @@ A connection's methods cannot be replaced, but its cursor factory can. So the bl
 the fence again before the first statement of a transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass

@@ -1,14 +1,12 @@
 """Requests outside a member. They run on the caller's thread, so they delay no heartbeat."""
 
-from __future__ import annotations
-
 import os
 import selectors
 import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from . import _clock
 from ._access import Access
@@ -21,16 +19,15 @@ from ._requests import RETRY_SECONDS
 from ._survey import NoCluster
 from ._tasks import Task, sleep, wait_for_any
 
-T = TypeVar("T")
 # Gets a client, the attempt's time limit in seconds, and the end of the call on `_clock`.
-Attempt: TypeAlias = Callable[[Client, float, int], Awaitable[Json]]
+type Attempt = Callable[[Client, float, int], Awaitable[Json]]
 
 
 class Stopped(Exception):
     """`block_on` was told to stop, or its greenlet is in a forked process."""
 
 
-def block_on(coroutine: Coroutine[Any, Any, T], stop: Mailbox | None = None) -> T:
+def block_on[T](coroutine: Coroutine[Any, Any, T], stop: Mailbox | None = None) -> T:
     """Runs a coroutine of `_tasks`. Under gevent it blocks only its greenlet."""
     task, process = Task(coroutine), os.getpid()
     try:

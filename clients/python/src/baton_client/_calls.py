@@ -1,7 +1,5 @@
 """Calls a handler once, on a thread or as a task, and reports when all that it runs has ended."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import inspect
@@ -9,14 +7,14 @@ import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from functools import partial
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from ._cpu import CpuTime
 from ._errors import InvalidSetting
 from ._guard import Guard
 from ._waitable import Waitable
 
-Handler: TypeAlias = Callable[[Guard], Awaitable[object] | object]
+type Handler = Callable[[Guard], Awaitable[object] | object]
 
 # An event loop that shuts down cancels all tasks. It closes within this time, so none fails.
 SHUTDOWN_SECONDS = 0.2
@@ -62,7 +60,7 @@ def check_handler(handler: object, name: str = "the handler") -> None:
 def check_arguments(function: Callable[..., object], count: int, problem: str) -> None:
     try:
         signature = inspect.signature(function, follow_wrapped=False)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return  # Some built-in functions have none.
     try:
         signature.bind(*[None] * count)
@@ -146,7 +144,7 @@ class TaskCall:
                     asyncio.wrap_future(result) if isinstance(result, Future) else result
                 )
             check_result(result)
-        except (asyncio.CancelledError, GeneratorExit, KeyboardInterrupt):
+        except asyncio.CancelledError, GeneratorExit, KeyboardInterrupt:
             raise
         except BaseException as error:
             # SystemExit would leave the event loop, and take all other partitions with it.

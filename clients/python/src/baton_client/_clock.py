@@ -5,8 +5,6 @@ not. Neither counts the pause of a checkpointed container, which shows only as a
 clock. So `lease_now` adds the wall clock's forward jumps.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

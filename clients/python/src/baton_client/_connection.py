@@ -1,7 +1,5 @@
 """Connections for the lease thread: name resolution, TCP and TLS that never block."""
 
-from __future__ import annotations
-
 import _queue
 import _socket
 import errno

@@ -4,19 +4,15 @@ The lease thread reads the times, so nothing here takes a lock. Without the GIL 
 lost, which only makes one load report a little low.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 import types
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from . import _native
-
-T = TypeVar("T")
 
 # The meters that report CPU time now. Steps of tasks and executor jobs are timed only for them.
 readers: set[object] = set()
@@ -48,15 +44,15 @@ class CpuTime:
         self._taken += seconds
         return seconds
 
-    def run_thread(self, call: Callable[[], T]) -> T:
+    def run_thread[T](self, call: Callable[[], T]) -> T:
         """For a call that can last for days: it counts only if it can be read while it runs."""
         return call() if _clock_of_thread is None else self._run(call)
 
-    def run_job(self, call: Callable[[], T]) -> T:
+    def run_job[T](self, call: Callable[[], T]) -> T:
         return self._run(call) if readers else call()
 
     @types.coroutine
-    def run_steps(self, awaitable: Awaitable[T]) -> Generator[Any, Any, T]:
+    def run_steps[T](self, awaitable: Awaitable[T]) -> Generator[Any, Any, T]:
         """Awaits it, and counts the time between its suspensions."""
         steps = _await(awaitable)
         resume: Callable[[Any], Any] = steps.send
@@ -74,7 +70,7 @@ class CpuTime:
             except BaseException as error:
                 resume, value = steps.throw, error
 
-    def _run(self, call: Callable[[], T]) -> T:
+    def _run[T](self, call: Callable[[], T]) -> T:
         thread = _native_thread_id()
         if threading.get_ident() != thread:
             return call()  # Greenlets share the clock of their thread.
@@ -103,5 +99,5 @@ def unattributed() -> float:
     return time.process_time() - attributed.total()
 
 
-async def _await(awaitable: Awaitable[T]) -> T:
+async def _await[T](awaitable: Awaitable[T]) -> T:
     return await awaitable

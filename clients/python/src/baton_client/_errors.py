@@ -1,7 +1,5 @@
 """The errors of this library."""
 
-from __future__ import annotations
-
 
 class BatonError(Exception):
     """The base class. `code` is the server's error code, or one of the library's own."""

@@ -3,21 +3,17 @@
 A step yields a statement and gets its first column back, or has the driver's error thrown into it.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import re
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, Literal, TypeAlias, TypeVar
+from typing import Any, Literal
 
 from ._errors import FenceBlocked, InvalidSetting, Lost, NotCommitted, NotInTransaction
 from ._guard import Guard
 from ._loading import Upcoming
 from ._log import log, names
-
-T = TypeVar("T")
 
 IDLE_SECONDS = 5.0
 REGISTER_SECONDS = 5.0
@@ -83,8 +79,8 @@ class Statement:
         return text(self.numbered(":p")), {f"p{n}": a for n, a in enumerate(self.arguments, 1)}
 
 
-Step: TypeAlias = Statement | Literal["commit", "rollback"]
-Steps: TypeAlias = Generator[Step, list[Any], T]
+type Step = Statement | Literal["commit", "rollback"]
+type Steps[T] = Generator[Step, list[Any], T]
 
 
 def register(guard: Guard, timeout: float) -> Steps[None]:

@@ -1,13 +1,11 @@
 """The permission to use one partition."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys
 import time
 from concurrent.futures import Future, wait
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, Protocol
 
 from . import _clock
 from ._admission import Admission
@@ -22,7 +20,7 @@ from ._waitable import Waitable
 KEYS_TOPIC = "@keys"
 
 # A partition, or the name of a key: the number of a key can pass to another key.
-Subject: TypeAlias = Partition | str
+type Subject = Partition | str
 
 
 class CommittedOffset(NamedTuple):
@@ -119,7 +117,7 @@ class Guard(Waitable):
         """
         try:
             is_valid = 0 <= n <= sys.float_info.max
-        except (TypeError, ArithmeticError):
+        except TypeError, ArithmeticError:
             is_valid = False
         if not is_valid:
             raise InvalidSetting(f"`add_load` requires a finite, non-negative number, not {n!r}")

@@ -1,7 +1,5 @@
 """The hashes with which Kafka's producers choose the partition of a key."""
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Logs what heartbeats reveal, without repeating it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

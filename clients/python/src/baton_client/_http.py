@@ -4,8 +4,6 @@ A heartbeat must be cancelled at any time and must not wait for a server that is
 blocking client of the standard library does not fit.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import ssl
@@ -13,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakSet
 
 from . import _clock
@@ -50,7 +48,6 @@ _RESULT_FIELDS = {
     re.compile(r"POST /v1/groups/[^/]+/tickets"): "ticket",
     re.compile(r"GET /v1/topics/"): "partitions",
 }
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True)
@@ -190,9 +187,9 @@ class Client:
             self._put_back(server, connection, reusable)
         return Answer("named", headers[HEADER]) if headers.get(HEADER) else Answer("unnamed")
 
-    async def _use_connection(
-        self, server: Server, use: Callable[[Connection], Awaitable[_Result]]
-    ) -> _Result:
+    async def _use_connection[T](
+        self, server: Server, use: Callable[[Connection], Awaitable[T]]
+    ) -> T:
         kept = self._kept[server]
         while kept:
             # The server may have closed an idle connection. All requests of a member can be sent
@@ -343,6 +340,6 @@ def _is_from_baton(status: int, body: dict[str, Any], field: str | None) -> bool
 def _json_object(text: bytes) -> dict[str, Any] | None:
     try:
         value = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return value if isinstance(value, dict) else None

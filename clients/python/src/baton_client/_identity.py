@@ -5,8 +5,6 @@ cluster in a survey and names it in every request, and nodes of other clusters r
 requests. A node whose cluster is still forming names no cluster, and is accepted.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from . import _clock

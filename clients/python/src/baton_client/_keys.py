@@ -1,12 +1,10 @@
 """Changes and lists the keys of a group."""
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import Any, Unpack
 from urllib.parse import quote, urlencode
 
 from ._access import Access, ConnectionOptions
@@ -14,11 +12,6 @@ from ._blocking import Caller
 from ._errors import InvalidSetting, Refused
 from ._machine import Json
 from ._tickets import Change
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-T = TypeVar("T")
 
 TIMEOUT_SECONDS = 30.0
 # A node gets this long to answer, and more for a change of many keys.
@@ -38,7 +31,7 @@ class KeySpec:
     weight: int | None = None
 
 
-Specs: TypeAlias = str | KeySpec | Iterable[str | KeySpec]
+type Specs = str | KeySpec | Iterable[str | KeySpec]
 
 
 @dataclass(frozen=True)
@@ -246,6 +239,6 @@ def _names(names: str | Iterable[str]) -> list[str]:
     return [check_name(name) for name in names]
 
 
-def _parse(kind: type[T], found: Json) -> T:
+def _parse[T](kind: type[T], found: Json) -> T:
     """A newer server may send more fields."""
     return kind(**{f.name: found[f.name] for f in fields(kind) if f.name in found})  # type: ignore[arg-type]

@@ -3,8 +3,6 @@
 It is stored as the offset's metadata. The Node.js library uses the same format.
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

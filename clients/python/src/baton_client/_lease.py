@@ -4,8 +4,6 @@ It uses nothing that the program can replace, fill or hold: no event loop, no ex
 no logging. Whatever touches the program is passed to the supervisor.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """One call of `prepare`, and its state until a handler or `discard` gets it."""
 
-from __future__ import annotations
-
 import inspect
 import time
 from collections.abc import Awaitable, Callable

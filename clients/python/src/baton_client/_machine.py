@@ -4,11 +4,9 @@ It does the same as the state machine of the Rust client, step by step. `tests/t
 replays recorded steps of that one. Times are nanoseconds of `_clock`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from ._clock import MS
 from ._strain import Strain, is_overload
@@ -36,10 +34,10 @@ REASON_CHARS = 200
 # What a member states about its partitions, to coordinators that accept it.
 STATEMENTS = frozenset(("obeys_taken", "leaving_ms", "give_up"))
 
-Partition: TypeAlias = tuple[str, int]
-Granted: TypeAlias = tuple[Partition, int]
-Json: TypeAlias = dict[str, Any]
-Callback: TypeAlias = Literal["revoke", "lost"]
+type Partition = tuple[str, int]
+type Granted = tuple[Partition, int]
+type Json = dict[str, Any]
+type Callback = Literal["revoke", "lost"]
 
 
 @dataclass
@@ -124,7 +122,7 @@ class Refused:
     problem: Json
 
 
-Effect: TypeAlias = (
+type Effect = (
     Lease | Grant | Revoke | Stop | Lose | Cap | IncarnationChanged | Joined | Refused
 ) | UpcomingEffect
 

@@ -1,7 +1,5 @@
 """A member of a group: calls one handler for each partition that this process owns."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os
@@ -12,7 +10,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import wait
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, overload
+from typing import Any, Unpack, overload
 
 from . import _calls
 from ._access import Access, ConnectionOptions, File
@@ -30,11 +28,7 @@ from ._serving import Request, serve
 from ._supervisor import EXIT_SECONDS, Supervisor
 from ._work import RETRY_MAX_SECONDS, Work
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-State = TypeVar("State")
-Prepare: TypeAlias = Callable[[Upcoming], Awaitable[State]] | Callable[[Upcoming], State]
+type Prepare[State] = Callable[[Upcoming], Awaitable[State]] | Callable[[Upcoming], State]
 
 # Kubernetes kills a process 30 s after SIGTERM.
 LEAVE_SECONDS = 25.0
@@ -114,7 +108,7 @@ class Member:
     ) -> None: ...
 
     @overload
-    def __init__(
+    def __init__[State](
         self,
         handler: Callable[[Guard, State], object],
         *,

@@ -1,7 +1,5 @@
 """Measures a member's load, and builds the reports for the assignor `load`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from . import _clock, _cpu

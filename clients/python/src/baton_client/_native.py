@@ -4,8 +4,6 @@ The lease thread is built from these. It must run while the program's greenlets 
 must never wait for a lock that the program can hold.
 """
 
-from __future__ import annotations
-
 import _socket
 import socket
 import sys

@@ -8,15 +8,13 @@ that offset, or ends before it, the offset belongs to an earlier topic of the sa
 that retention or compaction has deleted proves nothing.
 """
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections import deque
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ._errors import BatonError, KafkaError, Lost
 from ._guard import CommittedOffset, Guard
@@ -24,8 +22,6 @@ from ._last_record import LastRecord
 from ._log import log
 from ._machine import Json, Partition
 from ._requests import Read
-
-L = TypeVar("L")
 
 COMMIT_SECONDS = 5.0
 POLL_SECONDS = 0.5
@@ -55,7 +51,7 @@ def known_timestamp(timestamp: int | None) -> int | None:
     return None if timestamp is None or timestamp < 0 else timestamp
 
 
-class Position(Generic[L]):
+class Position[L]:
     """How far the records of one partition are handled, under one grant."""
 
     def __init__(self, guard: Guard, stored: CommittedOffset | None, lock: L) -> None:
@@ -190,7 +186,7 @@ class Position(Generic[L]):
         )
 
 
-class Positions(Generic[L]):
+class Positions[L]:
     """Handlers add their partitions, and the loop of `consume` reads them."""
 
     def __init__(self) -> None:

@@ -1,7 +1,5 @@
 """Runs `prepare` for the partitions that others still own, a few at a time, and `discard`."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections import OrderedDict, deque

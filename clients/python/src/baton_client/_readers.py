@@ -1,22 +1,20 @@
 """The consumers of confluent-kafka and kafka-python behind one interface."""
 
-from __future__ import annotations
-
 import inspect
 import itertools
 import time
 from collections.abc import Collection, Iterator
 from importlib import import_module
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from ._errors import KafkaError
 from ._log import log
 from ._machine import Partition
 from ._positions import ASK_SECONDS, POLL_SECONDS, Bounds, Position, known_timestamp
 
-Assigned: TypeAlias = dict[Partition, Position[Any]]
+type Assigned = dict[Partition, Position[Any]]
 # The partition, the offset, the timestamp and the client's own record.
-Record: TypeAlias = tuple[Partition, int, int | None, Any]
+type Record = tuple[Partition, int, int | None, Any]
 
 
 class Reader(Protocol):

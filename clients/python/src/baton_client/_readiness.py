@@ -1,7 +1,5 @@
 """What the calls of `prepare` say about the process, for a readiness probe."""
 
-from __future__ import annotations
-
 # A failure counts this long if no call follows. It outlasts the time for which the coordinator
 # avoids a failing member, so a broken process is retried before its failure expires.
 FAILURE_RETENTION_SECONDS = 900.0

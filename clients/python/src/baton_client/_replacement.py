@@ -1,7 +1,5 @@
 """Tells a replaced cluster from a stray node behind a load balancer (safety.md 38)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ Thousands of partitions may ask at once. Commits share requests, and reads run a
 a member needs few connections.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections import deque
@@ -68,7 +66,7 @@ class Commit(Request):
         try:
             is_valid = type(offset) is int and 0 <= offset < 1 << 63
             is_valid = is_valid and len(metadata.encode()) <= METADATA_BYTES
-        except (AttributeError, UnicodeError):
+        except AttributeError, UnicodeError:
             is_valid = False
         if not is_valid:
             # The server may refuse the whole request for it, so it gets one to itself.

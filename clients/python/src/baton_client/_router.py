@@ -1,7 +1,5 @@
 """Finds the owner of a key, and retries requests while the key moves."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import inspect
@@ -14,7 +12,7 @@ import time
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple, Unpack
 from urllib.error import URLError
 from urllib.parse import urlencode
 
@@ -25,11 +23,6 @@ from ._guard import KEYS_TOPIC
 from ._hashes import HASHES, partition_of
 from ._keys import check_name, group_path
 from ._routes import NO_OWNER, PAUSE_MAX_SECONDS, PAUSE_MIN_SECONDS, Route, Table
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-T = TypeVar("T")
 
 # Outlasts the session of an owner that has crashed.
 TIMEOUT_SECONDS = 30.0
@@ -84,7 +77,7 @@ class Router:
         """`address` for asyncio."""
         return (await self._owner(_Async(), key, time.monotonic() + timeout)).address
 
-    def call(self, key: str, send: Callable[[str], T], timeout: float = TIMEOUT_SECONDS) -> T:
+    def call[T](self, key: str, send: Callable[[str], T], timeout: float = TIMEOUT_SECONDS) -> T:
         """Returns `send(address)`. Retries if it raises `NotOwner` or a connection error.
 
         After a broken connection, a request can arrive twice. `timeout` does not interrupt `send`.
@@ -92,7 +85,7 @@ class Router:
         result: T = _finish(self._call(_Blocking(), key, send, timeout))
         return result
 
-    async def call_async(
+    async def call_async[T](
         self, key: str, send: Callable[[str], Awaitable[T]], timeout: float = TIMEOUT_SECONDS
     ) -> T:
         """`call` for asyncio."""
@@ -236,7 +229,7 @@ class _Blocking:
     async def wait(self, seconds: float) -> None:
         self._event.wait(seconds)
 
-    async def run(self, function: Callable[[], T]) -> T:
+    async def run[T](self, function: Callable[[], T]) -> T:
         return function()
 
     async def send(self, send: Callable[[str], Any], address: str) -> Any:
@@ -257,7 +250,7 @@ class _Async:
     async def wait(self, seconds: float) -> None:
         await asyncio.wait([self._event], timeout=seconds)
 
-    async def run(self, function: Callable[[], T]) -> T:
+    async def run[T](self, function: Callable[[], T]) -> T:
         return await asyncio.to_thread(function)
 
     async def send(self, send: Callable[[str], Any], address: str) -> Any:
@@ -267,7 +260,7 @@ class _Async:
 _Io = _Blocking | _Async
 
 
-def _finish(coroutine: Coroutine[Any, Any, T]) -> T:
+def _finish[T](coroutine: Coroutine[Any, Any, T]) -> T:
     try:
         coroutine.send(None)
     except StopIteration as end:

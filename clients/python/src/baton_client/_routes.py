@@ -1,7 +1,5 @@
 """A group's routing table, which a background thread keeps current."""
 
-from __future__ import annotations
-
 import logging
 import os
 import random

@@ -1,22 +1,17 @@
 """Runs a member until the process is asked to stop."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Container, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, overload
+from typing import Any, Unpack, overload
 
 from ._calls import Handler, is_async
 from ._errors import InvalidSetting, MemberEnded, Refused
 from ._guard import Guard
 from ._log import default_logging
-from ._member import Member, Options, Prepare, State
+from ._member import Member, Options, Prepare
 from ._signals import Signals, Stop, stop_signals
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 # A wait without a limit would delay signals on Windows.
 POLL_SECONDS = 0.1
@@ -35,7 +30,7 @@ def run(
 
 
 @overload
-def run(
+def run[State](
     handler: Callable[[Guard, State], object],
     *,
     group: str,
@@ -73,7 +68,7 @@ def singleton(
 
 
 @overload
-def singleton(
+def singleton[State](
     handler: Callable[[Guard, State], object],
     name: str,
     *,

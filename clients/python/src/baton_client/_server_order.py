@@ -4,8 +4,6 @@ An overloaded node lets new connections wait, so heartbeats stay where they have
 never move them, and if the named leader is silent, they return to the node that named it.
 """
 
-from __future__ import annotations
-
 import re
 
 _HEARTBEAT_OR_LEAVE = re.compile(r"/v1/groups/[^/]+/members/")

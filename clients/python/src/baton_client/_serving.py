@@ -1,7 +1,5 @@
 """The scope in which a service handles one request."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """SIGTERM and Ctrl-C, while `run` or `consume` is running."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import signal

@@ -1,7 +1,5 @@
 """Tracks the granted partitions that are loading or failing, for a heartbeat's `stalled` field."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Tells an overloaded cluster from a failed node, so that retries do not add to an overload."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ All of this can block or be slow, so it is kept off the lease thread. Under geve
 a greenlet, as the handlers are.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import heapq

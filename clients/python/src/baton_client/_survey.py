@@ -4,10 +4,8 @@ At least half of the addresses must name one cluster, and none another. The verd
 `clients/vectors/cluster-choice.jsonl`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from . import _clock
 from ._access import Server
@@ -17,7 +15,7 @@ from ._tasks import NEVER
 # How long pending addresses get to dissent, or to complete the message of a refusal.
 GRACE = 500 * _clock.MS
 
-Verdict: TypeAlias = Literal["choose", "grace", "ask", "refuse"]
+type Verdict = Literal["choose", "grace", "ask", "refuse"]
 
 
 class NoCluster(NoAnswer):

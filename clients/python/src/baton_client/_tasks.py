@@ -4,15 +4,11 @@ asyncio belongs to the program: it can replace the event loop policy, close the 
 resolves names, or patch it with gevent. The lease thread only needs to wait for sockets and time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from . import _clock
-
-T = TypeVar("T")
 
 NEVER = 1 << 63
 
@@ -28,7 +24,7 @@ class Wait:
         return (yield self)
 
 
-class Task(Generic[T]):
+class Task[T]:
     """A coroutine that runs when `step` is called. The first step starts it."""
 
     result: T
@@ -69,7 +65,7 @@ async def sleep(seconds: float) -> None:
     await Wait({}, _clock.after(seconds))
 
 
-async def first_success(
+async def first_success[T](
     attempts: Sequence[Callable[[], Coroutine[Any, Any, T]]], stagger: float, until: int = NEVER
 ) -> T:
     """Starts one attempt after the other, `stagger` seconds apart or as soon as all have failed.

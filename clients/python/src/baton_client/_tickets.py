@@ -4,8 +4,6 @@ Each attempt carries a one-use ticket from the group's leader. Fetching the next
 the last one. If the call fails instead, it waits until the last ticket has expired.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -4,8 +4,6 @@ A `fenced` block that begins during that of another handler would be a savepoint
 return, and the other block's rollback would undo its work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Iterator

@@ -1,11 +1,9 @@
 """The part of the state machine that knows which partitions the member prepares."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Container
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ._machine import Json, Partition
@@ -14,7 +12,7 @@ if TYPE_CHECKING:
 REPORTS_MAX = 400
 
 # A partition, and the id of its preparation.
-PreparationId: TypeAlias = "tuple[Partition, int]"
+type PreparationId = tuple[Partition, int]
 
 
 @dataclass(frozen=True)
@@ -54,7 +52,7 @@ class Discard:
     ids: list[PreparationId]
 
 
-UpcomingEffect: TypeAlias = Prepare | Use | Discard
+UpcomingEffect = Prepare | Use | Discard
 
 
 @dataclass(frozen=True)

@@ -1,7 +1,5 @@
 """The values of keys. A response omits those that the member already has."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -1,18 +1,12 @@
 """What a guard and an upcoming partition have in common: a name, and an end to wait for."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import ParamSpec, TypeVar
 
 from ._log import log
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class Waitable:
@@ -61,7 +55,9 @@ class Waitable:
             self._async_waiters.discard(waiter)
         return self.active
 
-    async def to_thread(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    async def to_thread[**P, T](
+        self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T:
         """`asyncio.to_thread`, except that a cancellation waits until the function has returned.
 
         This keeps the handler from cleaning up resources that the function is still using.

@@ -1,7 +1,5 @@
 """The work on one partition under one grant: calls, retries and the end."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

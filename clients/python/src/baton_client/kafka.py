@@ -6,14 +6,12 @@ Baton under the partition's fencing token, so a former owner cannot change them.
 Works with confluent-kafka and kafka-python. `kafka_async` is for aiokafka.
 """
 
-from __future__ import annotations
-
 import inspect
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, Unpack
 
 from . import _calls
 from ._errors import InvalidSetting, Lost
@@ -31,11 +29,8 @@ from ._readers import Record as Record
 from ._run import join_with, refuse_prepare
 from ._signals import Stop, stop_signals
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-Handler: TypeAlias = Callable[[Any, Guard], object]
-_Lock: TypeAlias = AbstractContextManager[bool]
+type Handler = Callable[[Any, Guard], object]
+type _Lock = AbstractContextManager[bool]
 
 _IS_ASYNC = "`handle` is async, and nothing here awaits it: use `baton_client.kafka_async.consume`"
 

@@ -1,14 +1,12 @@
 """The asyncio version of `baton_client.kafka`. Works with aiokafka."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, Unpack
 
 from . import _calls, _cpu, _positions, _readers
 from ._errors import KafkaError
@@ -20,10 +18,7 @@ from ._positions import ASK_SECONDS, COMMIT_SECONDS, POLL_SECONDS, Position, Pos
 from ._run import join_with, refuse_prepare
 from ._signals import Stop, stop_signals
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-AsyncHandler: TypeAlias = Callable[[Any, Guard], Awaitable[object] | object]
+type AsyncHandler = Callable[[Any, Guard], Awaitable[object] | object]
 
 
 async def consume(

@@ -8,12 +8,10 @@ Works with psycopg (3) and psycopg2; `register` and `fence` also with SQLAlchemy
 `postgres_async` is for asyncio.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from importlib import import_module
-from typing import Any, TypeVar
+from typing import Any
 
 from . import _fence
 from ._batches import locking_each_batch
@@ -21,9 +19,6 @@ from ._errors import InvalidSetting, Lost
 from ._fence import IDLE_SECONDS, REGISTER_SECONDS, TABLE, Step, Steps
 from ._guard import Guard
 from ._turns import turn
-
-C = TypeVar("C")
-T = TypeVar("T")
 
 # For programs that run the fence themselves. Each takes the resource and the token.
 REGISTER = """insert into baton_fence (resource, token) values (%s, %s)
@@ -44,7 +39,9 @@ def register(connection: Any, guard: Guard, timeout: float = REGISTER_SECONDS) -
 
 
 @contextmanager
-def fenced(connection: C, guard: Guard, idle_timeout: float | None = IDLE_SECONDS) -> Iterator[C]:
+def fenced[C](
+    connection: C, guard: Guard, idle_timeout: float | None = IDLE_SECONDS
+) -> Iterator[C]:
     """A transaction that is committed only if this process still owns the partition.
 
     If the block ends without an error, its work is committed. Only inside an explicit transaction,
@@ -108,7 +105,7 @@ def _psycopg2_transaction(connection: Any) -> Iterator[None]:
         yield
 
 
-def _run(database: Any, steps: Steps[T]) -> T:
+def _run[T](database: Any, steps: Steps[T]) -> T:
     try:
         step = next(steps)
         while True:

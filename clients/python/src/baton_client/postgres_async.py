@@ -4,11 +4,9 @@ Works with psycopg's AsyncConnection and with asyncpg; `register` and `fence` al
 AsyncSession and AsyncConnection.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from . import _fence
 from ._errors import Lost
@@ -16,9 +14,6 @@ from ._fence import IDLE_SECONDS, REGISTER_SECONDS, TABLE, Step, Steps
 from ._guard import Guard
 from ._turns import async_turn
 from .postgres import CHECK, REGISTER
-
-C = TypeVar("C")
-T = TypeVar("T")
 
 
 async def register(connection: Any, guard: Guard, timeout: float = REGISTER_SECONDS) -> None:
@@ -29,7 +24,7 @@ async def register(connection: Any, guard: Guard, timeout: float = REGISTER_SECO
 
 
 @asynccontextmanager
-async def fenced(
+async def fenced[C](
     connection: C, guard: Guard, idle_timeout: float | None = IDLE_SECONDS
 ) -> AsyncIterator[C]:
     """`postgres.fenced` for asyncio."""
@@ -67,7 +62,7 @@ async def _psycopg_transaction(connection: Any) -> AsyncIterator[None]:
                 raise
 
 
-async def _run(database: Any, steps: Steps[T]) -> T:
+async def _run[T](database: Any, steps: Steps[T]) -> T:
     try:
         step = next(steps)
         while True:

@@ -1,7 +1,5 @@
 """Helpers for unit-testing a handler without a server."""
 
-from __future__ import annotations
-
 from ._errors import Lost
 from ._guard import KEYS_TOPIC, Guard
 from ._loading import Upcoming
