@@ -19,19 +19,17 @@ jobs:
     timeout-minutes: 90
     # .ci/run expects to be root on Debian. Some tests create namespaces and mounts.
     container:
-      image: rust:1.94-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged --shm-size 2g
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the tests use earlier releases
           persist-credentials: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2 # for .ci/languages
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version-file: clients/go/go.mod
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt

@@ -17,8 +17,14 @@ jobs:
       - name: Check that the tag matches the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: sudo apt-get update && sudo apt-get install -y buildah gcc-aarch64-linux-gnu qemu-user-static
-      - run: rustup default 1.94 && rustup target add aarch64-unknown-linux-gnu
-      - run: cargo xtask release
+      - run: rustup default 1.100 && rustup target add aarch64-unknown-linux-gnu
+      - uses: mamba-org/setup-micromamba@v2 # for .ci/languages
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: clients/go/go.mod
+          cache: false
+      - run: . .ci/languages && cargo xtask release
+        shell: bash
       - name: Draft the release, with the packages and the image archives
         env:
           GH_TOKEN: ${{ github.token }}

@@ -12,7 +12,7 @@ jobs:
     timeout-minutes: 300
     # The upgrade test creates network namespaces.
     container:
-      image: rust:1.94-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged --shm-size 2g
     steps:
       - uses: actions/checkout@v5
@@ -26,19 +26,17 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: rust:1.94-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged --shm-size 2g
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2 # for .ci/languages
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version-file: clients/go/go.mod
           cache: false
       - run: git config --global --add safe.directory '*'
       - run: rustup component add clippy

@@ -4,9 +4,6 @@ use super::services::postgres_programs;
 use crate::job::{self, command};
 use std::{env, path::Path};
 
-/// The dashboard's bundler needs this version.
-const NODE_MIN: (u32, u32) = (20, 19);
-
 #[derive(Clone, Copy)]
 pub enum Tool {
     Python,
@@ -20,19 +17,20 @@ pub enum Tool {
 impl Tool {
     /// What the user has to install, or None if the tool works.
     pub fn missing(self) -> Option<String> {
-        let output = |program: &str, args| job::run(&mut command(".", program, args)).ok();
         let (works, what) = match self {
             Tool::Python => {
-                (output("python3", "-m ensurepip --version").is_some(), "Python 3 with venv".into())
+                let has_venv = job::run(&mut command(".", "python3", "-m ensurepip --version"));
+                let works =
+                    has_venv.is_ok() && has_version("python3", "--version", "Python ", &[3, 15]);
+                (works, "Python 3.15 with venv".into())
             }
-            Tool::Node => {
-                let version = output("node", "--version").unwrap_or_default();
-                let mut numbers = version.split(['v', '.']).flat_map(str::parse);
-                let works = numbers.next().zip(numbers.next()) >= Some(NODE_MIN);
-                (works, format!("Node.js {}.{} or newer", NODE_MIN.0, NODE_MIN.1))
+            Tool::Node => (has_version("node", "--version", "v", &[26]), "Node.js 26".into()),
+            Tool::Go => (has_version("go", "version", "version go", &[1, 27]), "Go 1.27".into()),
+            Tool::Java => {
+                let works = has_version("javac", "--version", "javac ", &[25])
+                    && has_version("mvn", "--batch-mode --version", "Maven ", &[3, 10]);
+                (works, "JDK 25 and Maven 3.10".into())
             }
-            Tool::Go => (output("go", "version").is_some(), "Go".into()),
-            Tool::Java => (output("mvn", "--version").is_some(), "a JDK and Maven".into()),
             Tool::Chromium => {
                 let path = env::var("CHROMIUM").unwrap_or_else(|_| "/usr/bin/chromium".into());
                 (Path::new(&path).exists(), format!("{path}, or another path in CHROMIUM"))
@@ -41,4 +39,12 @@ impl Tool {
         };
         (!works).then_some(what)
     }
+}
+
+/// Whether the command prints at least this version after `label`.
+fn has_version(program: &str, args: &str, label: &str, minimum: &[u32]) -> bool {
+    let output = job::run(&mut command(".", program, args)).unwrap_or_default();
+    let (_, version) = output.split_once(label).unwrap_or_default();
+    let numbers = version.split(|c: char| !c.is_ascii_digit()).flat_map(str::parse::<u32>);
+    numbers.take(minimum.len()).ge(minimum.iter().copied())
 }
