@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pytest
 from cluster import Server
@@ -59,6 +59,22 @@ def test_a_state_is_used_once_and_its_upcoming_ends_with_the_call(
         wait_until(lambda: len(states) == 2)
         assert [state.active for state in states] == [False, True]
     assert not states[1].active and not set(discarded) & set(states)
+
+
+def test_annotations_may_name_types_that_only_a_type_checker_imports(where: dict[str, Any]) -> None:
+    if TYPE_CHECKING:
+        from decimal import Decimal
+
+    states: list[object] = []
+
+    def prepare(upcoming: baton.Upcoming) -> Decimal | None:
+        return None
+
+    def handle(guard: baton.Guard, state: Decimal | None) -> None:
+        states.append(state)
+
+    with baton.Member(handle, prepare=prepare, **where):
+        wait_until(lambda: states)
 
 
 def test_the_release_does_not_wait_for_prepare_and_its_late_state_is_discarded(

@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import inspect
 import threading
+from annotationlib import Format
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from functools import partial
@@ -59,7 +60,10 @@ def check_handler(handler: object, name: str = "the handler") -> None:
 
 def check_arguments(function: Callable[..., object], count: int, problem: str) -> None:
     try:
-        signature = inspect.signature(function, follow_wrapped=False)
+        # An annotation may name a type that only a type checker imports.
+        signature = inspect.signature(
+            function, follow_wrapped=False, annotation_format=Format.FORWARDREF
+        )
     except TypeError, ValueError:
         return  # Some built-in functions have none.
     try:

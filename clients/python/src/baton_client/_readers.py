@@ -3,6 +3,7 @@
 import inspect
 import itertools
 import time
+from annotationlib import Format
 from collections.abc import Collection, Iterator
 from importlib import import_module
 from typing import Any, Protocol
@@ -101,7 +102,7 @@ def collect_bounds(
 
 def _call_with_timeout(method: Any, argument: object) -> Any:
     """Older versions of kafka-python have no such parameter."""
-    if "timeout_ms" in inspect.signature(method).parameters:
+    if "timeout_ms" in inspect.signature(method, annotation_format=Format.FORWARDREF).parameters:
         return method(argument, timeout_ms=int(ASK_SECONDS * 1_000))
     return method(argument)
 
