@@ -31,7 +31,7 @@ def post(
             after_send()
             response = connection.getresponse()
             return Response(response.status, json.load(response) if response.status == 200 else {})
-        except (OSError, HTTPException, ValueError):
+        except OSError, HTTPException, ValueError:
             return Response(None, {})
 
 

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 import zipfile
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
@@ -20,7 +20,8 @@ IS_SOAK = bool(os.environ.get("BATON_SOAK"))
 for_soak = pytest.mark.skipif(not IS_SOAK, reason="a part of the soak")
 # They need a native build, which `npm run soak` in clients/typescript makes.
 NATIVE_NODE_CLIENTS = ["node-rdkafka", "@confluentinc/kafka-javascript"]
-JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-jar"]
+# With two processors, a few handlers can occupy all carriers of virtual threads.
+JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:ActiveProcessorCount=2", "-jar"]
 
 
 @dataclass
@@ -56,9 +57,6 @@ COUNTERS = {
     "go": ["counters"],
     "java": ["Counters.jar"],
 }
-if IS_SOAK:
-    LIBRARIES["java-virtual"] = Library("java-virtual", ["Worker.jar"], ["pgjdbc"])
-    COUNTERS["java-virtual"] = COUNTERS["java"]
 
 
 @dataclass
@@ -173,8 +171,8 @@ def maven(source: Path, folder: Path, *arguments: str) -> None:
 
 def install_java(folder: Path) -> Installation:
     """The jar and the JDBC driver, and a jar that starts each program."""
-    copy = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy"
-    driver = ["-Dartifact=org.postgresql:postgresql:42.7.4", "-DoutputDirectory=target"]
+    copy = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy"
+    driver = ["-Dartifact=org.postgresql:postgresql:42.7.15", "-DoutputDirectory=target"]
     maven(CLIENTS / "java", folder / "library", "package", copy, *driver)
     jars = [str(jar.relative_to(folder)) for jar in folder.glob("library/target/*.jar")]
     sources = [*WORKERS.glob("java/*.java"), *CLIENTS.glob("java/examples/*.java")]
@@ -186,20 +184,6 @@ def install_java(folder: Path) -> Installation:
             jar.writestr("META-INF/MANIFEST.MF", f"Main-Class: {main}\nClass-Path: {path}\n")
     # The JVM decodes its arguments by the locale.
     return Installation(folder, JAVA, {"LC_ALL": "C.UTF-8"})
-
-
-def java_with_virtual_threads() -> list[str]:
-    """The command for a JDK in JAVA_NEW, or beside the default one."""
-    default = Path(shutil.which("java") or "/none/jdk/bin/java").resolve().parents[1]
-    given = os.environ.get("JAVA_NEW")
-    for release in [Path(given, "release")] if given else default.parent.glob("*/release"):
-        if int(re.search(r'JAVA_VERSION="(\d+)', release.read_text())[1]) >= 21:
-            return [str(release.parent / "bin" / "java"), "-XX:ActiveProcessorCount=2", *JAVA[1:]]
-    raise Unavailable("virtual threads are not tested: set JAVA_NEW to a JDK 21 or later")
-
-
-def install_virtual_java(folder: Path) -> Installation:
-    return replace(install_java(folder), command=java_with_virtual_threads())
 
 
 def java_readme_blocks(language: str) -> list[str]:
@@ -226,7 +210,6 @@ INSTALLERS = {
     "rust": partial(install_rust, "scenario"),
     "rust-counters": partial(install_rust, "counters"),
     "java": install_java,
-    "java-virtual": install_virtual_java,
     "java-projects": install_java_projects,
 }
-SOAK_PACKAGES = ["java-virtual", "java-projects"]
+SOAK_PACKAGES = ["java-projects"]

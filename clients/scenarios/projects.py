@@ -29,7 +29,7 @@ def python(folder: Path) -> Installation:
 
 def node(folder: Path) -> Installation:
     install_node(folder)
-    run("npm", "install", "--no-audit", "--no-fund", "axios@1", "got@14", cwd=folder)
+    run("npm", "install", "--no-audit", "--no-fund", "axios@1", "got@16", cwd=folder)
     return Installation(folder, ["node", shutil.copy(SOURCES / "send.mjs", folder)])
 
 

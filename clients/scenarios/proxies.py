@@ -47,7 +47,7 @@ class Proxy:
         self.command = [path, *(["-p", folder, "-c"] if is_nginx else ["-db", "-f"]), file]
         self.start()
 
-    def __enter__(self) -> "Proxy":
+    def __enter__(self) -> Proxy:
         return self
 
     def __exit__(self, *_: object) -> None:

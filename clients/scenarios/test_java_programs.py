@@ -49,39 +49,30 @@ def test_a_failure_is_logged_from_a_shutdown_hook(
     assert "the final flush failed" in process.log
 
 
-on_each_java = pytest.mark.parametrize(
-    "java",
-    [
-        pytest.param("java", marks=pytest.mark.packages("java")),
-        pytest.param("java-virtual", marks=[for_soak, pytest.mark.packages("java-virtual")]),
-    ],
-)
-
-
-@on_each_java
-def test_only_a_handler_that_calls_its_guard_gets_a_grace_period(server, start, name, java):
+@pytest.mark.packages("java")
+def test_only_a_handler_that_calls_its_guard_gets_a_grace_period(server, start, name):
     server.set_keys(name, ["polling", "unaware"])
-    process = start(java, ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
+    process = start("java", ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
     process.wait_for("start", 2)
     process.stop()
     assert sorted(process.output.splitlines()[2:]) == ["interrupted unaware", "saved polling"]
 
 
-@on_each_java
-def test_the_end_of_the_grace_period_interrupts_and_is_logged(server, start, name, java):
+@pytest.mark.packages("java")
+def test_the_end_of_the_grace_period_interrupts_and_is_logged(server, start, name):
     server.set_keys(name, ["blocked"])
-    process = start(java, ["Grace.jar"], GROUP=name, GRACE_MS=100)
+    process = start("java", ["Grace.jar"], GROUP=name, GRACE_MS=100)
     process.wait_for("start")
     process.stop()
     assert process.events("interrupted") and "grace period of 100 ms" in process.log
 
 
-@on_each_java
+@pytest.mark.packages("java")
 def test_only_a_wait_for_the_next_job_is_interrupted_at_once(
-    server: Server, start: Callable[..., Process], name: str, java: str
+    server: Server, start: Callable[..., Process], name: str
 ) -> None:
     server.set_keys(name, ["idle", "busy", "pooled"])
-    process = start(java, ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
+    process = start("java", ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
     process.wait_for("start", 3)
     process.signal(signal.SIGTERM)
     wait_until(lambda: ["busy"] in process.events("interrupted"))
@@ -90,12 +81,12 @@ def test_only_a_wait_for_the_next_job_is_interrupted_at_once(
 
 
 @for_soak
-@pytest.mark.packages("java-virtual")
+@pytest.mark.packages("java")
 def test_a_computing_prepare_starves_no_handler(
     server: Server, start: Callable[..., Process], name: str
 ) -> None:
     server.declare(name, 1)
-    process = start("java-virtual", ["Worker.jar"], "warm", GROUP=name, TOPIC=name)
+    process = start("java", ["Worker.jar"], "warm", GROUP=name, TOPIC=name)
     process.wait_for("use")
     process.create("compute")
     server.declare(name, 4)
@@ -103,11 +94,11 @@ def test_a_computing_prepare_starves_no_handler(
     process.wait_for("use", len(process.events("use")) + 10)
 
 
-@on_each_java
-def test_a_loss_has_no_grace_period(server, start, name, java):
+@pytest.mark.packages("java")
+def test_a_loss_has_no_grace_period(server, start, name):
     server.set_session(name, 6_000)
     server.set_keys(name, ["blocked"])
-    process = start(java, ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
+    process = start("java", ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
     process.wait_for("start")
     process.signal(signal.SIGSTOP)
     wait_until(lambda: not server.call("GET", f"/v1/groups/{name}/keys")["items"][0]["member_id"])
@@ -115,31 +106,31 @@ def test_a_loss_has_no_grace_period(server, start, name, java):
     process.wait_for("interrupted")
 
 
-@on_each_java
-def test_a_signal_stops_every_run_and_a_timeout_is_an_error(server, start, name, java):
-    process = start(java, ["TwoRuns.jar"], GROUP=name)
+@pytest.mark.packages("java")
+def test_a_signal_stops_every_run_and_a_timeout_is_an_error(server, start, name):
+    process = start("java", ["TwoRuns.jar"], GROUP=name)
     assert sorted(process.wait_for("start", 2)) == [["hung", "true"], ["quick", "true"]]
     process.stop()
     assert sorted(process.events("returned")) == [["hung", "SHUTDOWN_TIMEOUT"], ["quick"]]
 
 
 @for_soak
-@pytest.mark.packages("java-virtual")
+@pytest.mark.packages("java")
 def test_a_handler_that_gets_no_turn_is_logged(server, start, name):
     server.declare(name, 3)
-    process = start("java-virtual", ["Worker.jar"], "spin", GROUP=name, TOPIC=name)
+    process = start("java", ["Worker.jar"], "spin", GROUP=name, TOPIC=name)
     wait_until(lambda: "no turn" in process.log)
     assert f"{name}:0-2: " in next(line for line in process.log.splitlines() if "no turn" in line)
     wait_until(lambda: "given up: the handler has not woken" in process.log)
 
 
 @for_soak
-@on_each_java
-def test_a_member_works_again_after_the_heap_was_full(server, start, name, java):
-    process = start(java, ["FullHeap.jar"], GROUP=name, JAVA_TOOL_OPTIONS="-Xmx24m")
+@pytest.mark.packages("java")
+def test_a_member_works_again_after_the_heap_was_full(server, start, name):
+    process = start("java", ["FullHeap.jar"], GROUP=name, JAVA_TOOL_OPTIONS="-Xmx24m")
 
     def has_lost_a_thread():
-        return java == "java-virtual" and (process.events("ended") or "not woken" in process.log)
+        return process.events("ended") or "not woken" in process.log
 
     wait_until(lambda: len(process.events("recovered")) >= 3 or has_lost_a_thread(), 180)
     assert "joining again" in process.log or has_lost_a_thread()

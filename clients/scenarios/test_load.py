@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from cluster import Server
-from libraries import for_soak, run
+from libraries import for_soak
 from processes import Process
 from testkit import wait_until
 
@@ -26,10 +26,6 @@ def measured(server: Server, group: str, unit: str) -> list[float]:
     return [each["load"] for each in sorted(largest, key=lambda each: each["partition"])]
 
 
-def has_virtual_threads() -> bool:
-    return int(run("java", "--version").split()[1].split(".")[0]) >= 21
-
-
 @pytest.fixture(autouse=True)
 def topic(server: Server, name: str) -> None:
     server.declare(name, PARTITIONS)
@@ -42,10 +38,20 @@ def test_cpu_time_is_reported_without_code_of_the_user(
     hot, *others = measured(server, name, "cpu")
     # 10 ms in each 110 ms, or less on a busy machine.
     assert 0.005 < hot + sum(others) < 0.5
-    if library in ("node", "go", "java-virtual") or (library == "java" and has_virtual_threads()):
+    if library in ("node", "go", "java"):
         assert others == [hot] * (PARTITIONS - 1)
     else:
         assert hot > 3 * max(others)
+
+
+@pytest.mark.packages("java")
+def test_a_java_platform_thread_has_its_own_cpu_time(
+    server: Server, start: Callable[..., Process], name: str
+) -> None:
+    settings = {"GROUP": name, "TOPIC": name, "ASSIGNOR": "load", "PLATFORM_THREADS": "1"}
+    start("java", ["Worker.jar"], "burn", **settings)
+    hot, *others = measured(server, name, "cpu")
+    assert hot > 3 * max(others)
 
 
 def test_add_load_is_reported_in_a_group_that_the_operator_has_switched(

@@ -20,7 +20,6 @@ from network import Balancer
 from processes import Process
 from testkit import accepts, reserve_port, reserve_ports, wait_until
 
-PACKAGES = [package for package in COUNTERS if package != "java-virtual"]
 KEYS = ["acme", "bolt"]
 SESSION_MS = 300_000
 OUTAGE_SECONDS = 120
@@ -93,7 +92,7 @@ def check_database_failure(deployments: list[Deployment], proxy: Balancer, postg
 
 
 @for_soak
-@pytest.mark.packages(*PACKAGES)
+@pytest.mark.packages(*COUNTERS)
 def test_services_with_long_sessions_outlast_an_outage(
     server: Server, counter_tables: Any, start: Callable[..., Process]
 ) -> None:
@@ -104,7 +103,7 @@ def test_services_with_long_sessions_outlast_an_outage(
         with server:
             deployments = [
                 Deployment(server, partial(start, package, COUNTERS[package]), package, url)
-                for package in PACKAGES
+                for package in COUNTERS
             ]
         wait_until(lambda: not any(accepts(server.port + node) for node in range(3)))
 

@@ -39,7 +39,12 @@ def program(server, start, name):
 
 
 GEVENT = "from gevent import monkey; monkey.patch_all()"
-UVLOOP = "import asyncio, uvloop; asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())"
+# Policies are deprecated, but only a policy changes the loops that the library creates.
+UVLOOP = """
+import asyncio, uvloop, warnings
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+    asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
+"""
 
 
 @pytest.mark.parametrize("first", ["", GEVENT, UVLOOP], ids=["plain", "gevent", "uvloop"])

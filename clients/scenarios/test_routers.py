@@ -14,7 +14,7 @@ import pytest
 
 from cluster import Server
 from ingress import Ingress
-from libraries import IS_SOAK, for_soak, java_with_virtual_threads
+from libraries import IS_SOAK, for_soak
 from network import Listener, Node, Responder, fail_current, two_nodes
 from processes import Process
 from testkit import reserve_port, wait_until
@@ -217,14 +217,10 @@ def test_only_connection_errors_and_421_are_retried(server, start, name, languag
     keys, files = RETRIED + ANSWERED, ["send"] if language == "go" else []
     server.set_keys(name, keys)
     settings = {"GROUP": name, "CLOSED": f"127.0.0.1:{reserve_port()}"}
-    wrappers = [()]
-    if sender == "java.net.http":
-        wrappers.append(["sh", "-c", 'shift; exec "$0" "$@"', java_with_virtual_threads()[0]])
     with Listener(Owner) as owner:
         start("python", ["worker.py"], "monthly", GROUP=name, TOPIC="", ADDRESS=owner.address)
-        for wrapper in wrappers:
-            owner.requests = Counter()
-            caller = start(f"{language}-senders", files, sender, *keys, wrapper=wrapper, **settings)
-            assert caller.process.wait() == 0
-            assert [key for (key,) in caller.events("ok")] == RETRIED
-            assert [owner.requests[key] for key in ANSWERED] == [1] * len(ANSWERED)
+        owner.requests = Counter()
+        caller = start(f"{language}-senders", files, sender, *keys, **settings)
+        assert caller.process.wait() == 0
+        assert [key for (key,) in caller.events("ok")] == RETRIED
+        assert [owner.requests[key] for key in ANSWERED] == [1] * len(ANSWERED)

@@ -11,9 +11,7 @@ from contextlib import ExitStack
 from functools import cache
 from itertools import chain, repeat
 from pathlib import Path
-from typing import TypeVar
 
-T = TypeVar("T")
 ROOT = Path(__file__).resolve().parents[2]
 # With this prefix, Linux kills a command when the thread that started it exits or is killed.
 WITH_PARENT = [path, "--pdeathsig", "KILL"] if (path := shutil.which("setpriv")) else []
@@ -42,7 +40,7 @@ def rebuild(*selection: str) -> None:
     subprocess.run(["cargo", "build", "--quiet", *selection], cwd=ROOT, env=environment, check=True)
 
 
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T | None],
     seconds: float = 60,
     what: str = "the condition",

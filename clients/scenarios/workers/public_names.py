@@ -5,6 +5,7 @@ import importlib
 import inspect
 import pkgutil
 import re
+from annotationlib import Format
 
 import baton_client
 
@@ -16,12 +17,16 @@ def own_names(module):
             yield from (alias.asname or alias.name for alias in node.names)
         elif isinstance(node, ast.Assign | ast.AnnAssign):
             yield ast.unparse(node.targets[0] if isinstance(node, ast.Assign) else node.target)
+        elif isinstance(node, ast.TypeAlias):
+            yield node.name.id
         elif hasattr(node, "name"):
             yield node.name
 
 
 def show(name, value):
-    signature = str(inspect.signature(value)) if inspect.isfunction(value) else ""
+    signature = ""
+    if inspect.isfunction(value):
+        signature = str(inspect.signature(value, annotation_format=Format.STRING))
     print(name + re.sub(r" at 0x\w+", "", signature))
 
 

@@ -420,7 +420,7 @@ def serve_request(member: baton.Member, number: str) -> Iterator[None]:
                 raise ArithmeticError
             if Path(f"call-{number}").exists():
                 call_refusing_owner(number)
-    except (baton.NotOwner, baton.Lost):
+    except baton.NotOwner, baton.Lost:
         say("refused", number)
     except baton.BatonError:
         say("failed", number)

@@ -4,19 +4,19 @@
   <dependencies>
     <dependency>
       <groupId>com.squareup.okhttp3</groupId>
-      <artifactId>okhttp</artifactId><version>4.12.0</version>
+      <artifactId>okhttp-jvm</artifactId><version>5.5.1</version>
     </dependency>
     <dependency>
       <groupId>org.apache.httpcomponents.client5</groupId>
-      <artifactId>httpclient5</artifactId><version>5.4.4</version>
+      <artifactId>httpclient5</artifactId><version>5.7</version>
     </dependency>
     <dependency>
       <groupId>org.springframework</groupId>
-      <artifactId>spring-web</artifactId><version>6.2.7</version>
+      <artifactId>spring-web</artifactId><version>7.1.1</version>
     </dependency>
     <dependency>
-      <groupId>com.fasterxml.jackson.core</groupId>
-      <artifactId>jackson-databind</artifactId><version>2.19.0</version>
+      <groupId>tools.jackson.core</groupId>
+      <artifactId>jackson-databind</artifactId><version>3.3.1</version>
     </dependency>
   </dependencies>
 </project>

@@ -102,6 +102,8 @@ public final class Worker {
     variable("ASSIGNOR").ifPresent(b::setAssignor);
     variable("MAX_PARTITIONS").map(Integer::valueOf).ifPresent(b::setMaxPartitions);
     variable("PREPARE_CONCURRENCY").map(Integer::valueOf).ifPresent(b::setPrepareConcurrency);
+    variable("PLATFORM_THREADS")
+        .ifPresent(_ -> b.setThreadFactory(Thread.ofPlatform().daemon().factory()));
     millis("PROGRESS_TIMEOUT_MS").ifPresent(b::setProgressTimeout);
     millis("SHUTDOWN_TIMEOUT_MS").ifPresent(b::setShutdownTimeout);
     millis("FINISH_TIMEOUT_MS").ifPresent(b::setFinishTimeout);
