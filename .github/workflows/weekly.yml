@@ -41,8 +41,11 @@ jobs:
       - run: git config --global --add safe.directory '*'
       - run: rustup component add clippy
       - run: apt-get update && apt-get install -y libfaketime nginx haproxy prometheus
+      - run: apt-get install -y openjdk-17-jre-headless
       - run: . .ci/tools && cargo xtask soak rotation
         shell: bash
+        env:
+          KAFKA3_JAVA: /usr/lib/jvm/java-17-openjdk-amd64/bin/java
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 20

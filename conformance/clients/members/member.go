@@ -11,7 +11,7 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"sort"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -67,7 +67,7 @@ func (m *member) assign(partitions []int32, owned bool) {
 	for p := range m.assigned {
 		all = append(all, int(p))
 	}
-	sort.Ints(all)
+	slices.Sort(all)
 	fmt.Print("assigned ", time.Now().UnixMilli())
 	for _, p := range all {
 		fmt.Print(" ", p)

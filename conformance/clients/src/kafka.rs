@@ -4,6 +4,8 @@ use anyhow::{Context, Result, bail};
 use baton_process_tests::launcher::{Process, try_output};
 use baton_testkit::{reserve_ports, try_eventually};
 use std::{
+    env,
+    ffi::{OsStr, OsString},
     fs::{self, Permissions},
     net::{SocketAddr, TcpStream},
     os::unix::fs::PermissionsExt,
@@ -22,6 +24,8 @@ pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 /// A running broker. Dropping it stops the process and deletes its data.
 pub struct Kafka {
     process: Process,
+    /// The program `java` that runs the broker.
+    runtime: OsString,
     /// Options of Java.
     jvm: &'static [&'static str],
     jars: PathBuf,
@@ -59,16 +63,17 @@ impl Kafka {
             let mut format = java(&[&jars], "kafka.tools.StorageTool");
             format.args(["format", "--cluster-id", &cluster, "--config"]).arg(&properties);
             let format = try_output(&mut format, START_TIMEOUT)
-                .context("java cannot be started: install a Java runtime, version 17 or newer")?;
+                .context("java cannot be started: install Java 25 or newer")?;
             if !format.status.success() {
                 bail!(
                     "Kafka's storage cannot be formatted: {}",
                     String::from_utf8_lossy(&format.stderr)
                 );
             }
-            let process = run_broker(jvm, &jars, &data_dir)?;
+            let runtime = runtime_for(version);
+            let process = run_broker(&runtime, jvm, &jars, &data_dir)?;
             let address = ([127, 0, 0, 1], port + n).into();
-            started.push(Self { process, jvm, jars: jars.clone(), data_dir, address });
+            started.push(Self { process, runtime, jvm, jars: jars.clone(), data_dir, address });
         }
         started.iter_mut().try_for_each(Self::wait_until_ready)?;
         Ok(started)
@@ -88,7 +93,7 @@ impl Kafka {
     pub fn interrupt(&mut self, pause: Duration) -> Result<()> {
         self.process.kill();
         thread::sleep(pause);
-        self.process = run_broker(self.jvm, &self.jars, &self.data_dir)?;
+        self.process = run_broker(&self.runtime, self.jvm, &self.jars, &self.data_dir)?;
         self.wait_until_ready()
     }
 
@@ -118,9 +123,16 @@ impl Drop for Kafka {
 /// Options of Java for a quick start.
 pub(crate) const SMALL_JVM: &[&str] = &["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 
-fn run_broker(jvm: &[&str], jars: &Path, data_dir: &Path) -> Result<Process> {
+/// The variable that names the `java` for Kafka 3, whose SASL code fails on Java 25.
+pub(crate) const OLD_JAVA: &str = "KAFKA3_JAVA";
+
+fn runtime_for(version: &str) -> OsString {
+    env::var_os(OLD_JAVA).filter(|_| version.starts_with('3')).unwrap_or_else(|| "java".into())
+}
+
+fn run_broker(runtime: &OsStr, jvm: &[&str], jars: &Path, data_dir: &Path) -> Result<Process> {
     let log = fs::File::create(data_dir.join("server.log"))?;
-    let mut broker = java_with(jvm, &[jars], "kafka.Kafka");
+    let mut broker = java_on(runtime, jvm, &[jars], "kafka.Kafka");
     broker
         .arg(data_dir.join("server.properties"))
         .stdin(Stdio::null())
@@ -136,7 +148,11 @@ pub fn java(class_path: &[&Path], class: &str) -> Command {
 
 /// The same with other options of Java.
 pub fn java_with(jvm: &[&str], class_path: &[&Path], class: &str) -> Command {
-    let mut command = Command::new("java");
+    java_on(OsStr::new("java"), jvm, class_path, class)
+}
+
+fn java_on(runtime: &OsStr, jvm: &[&str], class_path: &[&Path], class: &str) -> Command {
+    let mut command = Command::new(runtime);
     command.args(jvm);
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
     let class_path: Vec<_> = class_path.iter().map(|p| p.to_string_lossy()).collect();
@@ -215,7 +231,7 @@ fn fetch(folder: &str, artifacts: &[Artifact<'_>]) -> Result<PathBuf> {
     maven.args(["--quiet", "--batch-mode", "dependency:copy-dependencies"]);
     maven.args(["-DincludeScope=runtime", "-DoutputDirectory=jars"]).current_dir(&dir);
     let status = Process::spawn(&mut maven)
-        .context("install Maven and a Java runtime (Debian: apt-get install maven)")?
+        .context("install Maven 3.10 and Java 25")?
         .wait_within(COMMAND_TIMEOUT)?;
     if !status.success() {
         bail!("Maven cannot fetch {artifacts:?}: check the versions and the network");

@@ -43,14 +43,14 @@ pub static CLIENTS: [Client; 9] = [
     client("java", kafka::DEFAULT_VERSION, BOTH, Language::Java, &[]),
     client(
         "franz-go",
-        "1.22.3",
+        "1.22.6",
         BOTH,
         Language::Go,
         &[(CONSUMER, STATIC_RESTART, "leaves without its instance id, which is refused")],
     ),
     client(
         "sarama",
-        "1.61.1",
+        "1.63.0",
         CLASSIC,
         Language::Go,
         &[(CLASSIC, NEW_TOPIC, "has no regular expressions")],
@@ -66,8 +66,8 @@ pub static CLIENTS: [Client; 9] = [
             (CLASSIC, EXACTLY_ONCE, "has no transactional producer"),
         ],
     ),
-    client("kafka-python", "3.0.12", CLASSIC, Language::Python, &[]),
-    client("aiokafka", "0.14.0", CLASSIC, Language::Python, &[]),
+    client("kafka-python", "3.0.13", CLASSIC, Language::Python, &[]),
+    client("aiokafka", "0.15.0", CLASSIC, Language::Python, &[]),
     client(
         "kafkajs",
         "2.2.4",
@@ -80,7 +80,7 @@ pub static CLIENTS: [Client; 9] = [
     ),
     client(
         "platformatic-kafka",
-        "2.12.1",
+        "2.20.0",
         BOTH,
         Language::JavaScript,
         &[
@@ -332,7 +332,7 @@ fn go_module_with(name: &str, folder: &Path, files: &[&str], command: &[&str]) -
     installed(name, &format!("{modules:?}{texts:?}"), |dir| {
         let go = |args: &[&str]| succeed(Command::new("go").current_dir(dir).args(args));
         files.iter().zip(&texts).try_for_each(|(file, text)| fs::write(dir.join(file), text))?;
-        fs::write(dir.join("go.mod"), "module member\n")?;
+        fs::write(dir.join("go.mod"), "module member\n\ngo 1.27\n")?;
         go(&["get", &modules[0], &modules[1], &modules[2]])?;
         go(&["mod", "tidy"])?;
         go(command)
@@ -340,7 +340,7 @@ fn go_module_with(name: &str, folder: &Path, files: &[&str], command: &[&str]) -
 }
 
 fn node(script: &Path) -> Command {
-    let mut command = Command::new(script.with_file_name("node_modules/node/bin/node"));
+    let mut command = Command::new("node");
     command.arg(script);
     command
 }
@@ -349,8 +349,6 @@ fn node_script(folder: &Path, file: &str) -> Result<PathBuf> {
     let packages = [
         format!("kafkajs@{}", version("kafkajs")),
         format!("@platformatic/kafka@{}", version("platformatic-kafka")),
-        // @platformatic/kafka needs a newer Node.js than some systems have.
-        "node@22".to_owned(),
     ];
     let dir = installed("node", &packages.join(" "), |dir| {
         fs::write(dir.join("package.json"), "{}")?;

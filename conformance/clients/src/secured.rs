@@ -2,12 +2,12 @@
 
 use crate::{
     baton::Baton,
-    kafka::{COMMAND_TIMEOUT, Kafka},
+    kafka::{COMMAND_TIMEOUT, Kafka, OLD_JAVA},
     languages::{self, BOTH, CLASSIC, succeed},
 };
 use anyhow::{Result, bail};
 use baton_process_tests::launcher::{TempDir, baton, try_output};
-use std::{fs, path::Path, time::Instant};
+use std::{env, fs, path::Path, time::Instant};
 
 /// How the users authenticate.
 const LOGINS: [&str; 3] = ["password", "token", "certificate"];
@@ -54,6 +54,9 @@ fn settings(port: u16, certificates: &Path) -> Vec<String> {
 
 /// Fails if a user may do more or less through Baton than directly.
 pub fn run(version: &str, port: u16) -> Result<()> {
+    if version.starts_with('3') && env::var_os(OLD_JAVA).is_none() {
+        bail!("Kafka {version} cannot use SASL on Java 25: set {OLD_JAVA} to the java of a JDK 17");
+    }
     println!("| {version} | starting Kafka with ACLs ...");
     let certificates = create_certificates()?;
     let kafka = Kafka::start(version, port, &settings(port, &certificates))?;
