@@ -6,9 +6,8 @@ import ssl
 import struct
 from collections.abc import Mapping
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any, Self
 
-C = TypeVar("C", bound="Connection")
 # A Protocol Buffers message, by field number.
 Fields = Mapping[int, int | bytes]
 
@@ -24,7 +23,7 @@ class RetriableError(Exception):
     """The node has rejected a request that may succeed later."""
 
 
-FAILURES = (RetriableError, OSError, EOFError, asyncio.TimeoutError)
+FAILURES = (RetriableError, OSError, EOFError, TimeoutError)
 
 
 class Connection:
@@ -34,7 +33,7 @@ class Connection:
         self._reader, self._writer = reader, writer
 
     @classmethod
-    async def open(cls: type[C], port: int, tls: ssl.SSLContext | None = None) -> C:
+    async def open(cls, port: int, tls: ssl.SSLContext | None = None) -> Self:
         return cls(*await asyncio.open_connection("127.0.0.1", port, ssl=tls))
 
     def close(self) -> None:

@@ -20,7 +20,6 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "clients" / "scenarios"))
@@ -31,7 +30,6 @@ from beside_etcd_clusters import Baton, TlsBaton  # noqa: E402
 from beside_etcd_commits import Run, for_seconds, run_writers  # noqa: E402
 from compare_libraries import BUILDERS, GROUPS, KEYS, Program, run_turns  # noqa: E402
 
-T = TypeVar("T")
 # What one round has measured in one cluster, by title.
 Figures = dict[str, float]
 Turns = list[tuple[Baton, Figures]]
@@ -65,10 +63,10 @@ class Case:
     kind: type[Baton] = Baton
 
 
-def finish(step: Awaitable[T]) -> T:
+def finish[T](step: Awaitable[T]) -> T:
     try:
         return asyncio.run(asyncio.wait_for(step, STEP_LIMIT_SECONDS))
-    except asyncio.TimeoutError:
+    except TimeoutError:
         raise RuntimeError(f"timed out after {STEP_LIMIT_SECONDS} s") from None
 
 

@@ -1,6 +1,6 @@
 module commits
 
-go 1.22
+go 1.27
 
 require baton v0.0.0
 
