@@ -47,7 +47,7 @@ tokio = {{ version = "1", features = ["rt-multi-thread"] }}
 class Program:
     command: list[str | Path]
     environment: dict[str, str | Path] = field(default_factory=dict)
-    # The length of a first turn that does not count, in which connections open and code is compiled.
+    # A first turn that does not count, in which connections open and code is compiled.
     warm_up_ms: int = 300
 
 
