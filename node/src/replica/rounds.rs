@@ -26,7 +26,7 @@ use std::{
 };
 use tokio::{
     sync::Notify,
-    time::{Instant, timeout_at},
+    time::{Instant, timeout},
 };
 
 pub struct Rounds {
@@ -131,7 +131,7 @@ impl Rounds {
                 moved.await;
                 continue;
             };
-            if timeout_at(alarm, moved).await.is_err() {
+            if timeout(alarm.saturating_duration_since(Instant::now()), moved).await.is_err() {
                 lock(&self.state).alarm = None;
                 self.update(|_, _| ());
             }
