@@ -59,14 +59,16 @@ export async function send(path: string, init: RequestInit = {}): Promise<Respon
   // A header cannot carry other characters.
   if (/[^ -~]/.test(token.value ?? '')) refuseToken({} as Problem);
   const headers = new Headers(init.headers);
-  if (token.value) headers.set('authorization', `Bearer ${token.value}`);
+  const sentToken = token.value;
+  if (sentToken) headers.set('authorization', `Bearer ${sentToken}`);
   const url = new URL(path, server.value);
   // A foreign page cannot send this header, so a node behind any proxy accepts changes with it.
   if (url.origin === location.origin) headers.set('x-requested-with', 'baton-dashboard');
   const response = await fetch(url, { ...init, headers, cache: 'no-store' });
   if (response.ok) return response;
   const problem: Problem = await response.json().catch(() => ({}));
-  if (response.status === 401) refuseToken(problem);
+  // The user may have logged in again meanwhile.
+  if (response.status === 401 && token.value === sentToken) refuseToken(problem);
   throw new ApiError(response.status, problem);
 }
 

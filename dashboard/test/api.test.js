@@ -1,11 +1,11 @@
-// The tickets of changes, with a fake node.
+// Requests and their tickets, with a fake node.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-globalThis.sessionStorage = { getItem: () => null };
+globalThis.sessionStorage = { getItem: () => null, setItem() {}, removeItem() {} };
 globalThis.document = { baseURI: 'http://node/' };
 globalThis.location = { origin: 'http://node' };
-const { call, curl } = await import('../build/api.js');
+const { call, curl, loginNeeded, setToken } = await import('../build/api.js');
 
 const TICKET = [200, { ticket: 'abc' }];
 const DONE = [200, {}];
@@ -33,6 +33,17 @@ for (const [method, path, tickets] of [
     assert.deepEqual([requests[0], requests[1][1]], [[tickets, null], 'abc']);
   });
 }
+
+test('a late refusal of an earlier token does not end the new login', async (t) => {
+  node(t, [401, {}], [401, {}]);
+  t.after(() => setToken(null));
+  const earlier = call('GET', 'v1/whoami');
+  setToken('new');
+  await assert.rejects(earlier);
+  assert.equal(loginNeeded.value, null);
+  await assert.rejects(call('GET', 'v1/whoami'));
+  assert.match(loginNeeded.value, /does not accept/);
+});
 
 test('reads and plans need no ticket', async (t) => {
   const requests = node(t, DONE, DONE);
