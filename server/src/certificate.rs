@@ -231,7 +231,7 @@ mod tests {
         let ca = || run(Command::Ca { out: dir.clone(), days: 3_650, output: Output::default() });
         ca().unwrap();
         node(&["node1", "10.0.0.1"]).unwrap();
-        run(Command::Client { name: "ann".into(), files: files() }).unwrap();
+        let _ = run(Command::Client { name: "ann".into(), files: files() }).unwrap();
 
         let path = |name: &str| dir.join("new").join(name);
         let tls = NodeTls::open(TlsFiles {

@@ -46,8 +46,7 @@ pub fn unoptimized_command(args: &str) -> Command {
 /// Cargo's target directory, which contains this program.
 pub fn target_dir() -> PathBuf {
     let program = env::current_exe().expect("Linux knows the path of a program");
-    let mut directories = program.ancestors().filter(|path| !path.ends_with("deps"));
-    directories.nth(2).expect("the program is in the directory of a profile").into()
+    program.ancestors().nth(2).expect("the program is in the directory of a profile").into()
 }
 
 /// The path of a program that the default profile has built.

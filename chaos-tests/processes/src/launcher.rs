@@ -22,13 +22,17 @@ use std::{
 
 /// The path of a program from the same build as the running executable.
 pub(crate) fn sibling(name: &str) -> PathBuf {
-    let mut dir = env::current_exe().expect("the path of this executable");
-    dir.pop();
-    // Cargo keeps test executables one level down.
-    if dir.ends_with("deps") {
-        dir.pop();
+    let executable = env::current_exe().expect("the path of this executable");
+    match profile_of_test(&executable) {
+        Some(profile_dir) => profile_dir.join(name),
+        None => executable.with_file_name(name),
     }
-    dir.join(name)
+}
+
+/// Cargo keeps a test in `PROFILE/build/PACKAGE/HASH/out/`. None for other executables.
+fn profile_of_test(executable: &Path) -> Option<&Path> {
+    let out = executable.parent().filter(|dir| dir.ends_with("out"))?;
+    out.ancestors().nth(4)
 }
 
 /// The server binary: the file in the variable `BATON`, or else `baton` from the same build as the
@@ -58,11 +62,10 @@ pub fn find_baton() -> io::Result<PathBuf> {
 /// whichever server was built last.
 fn build_server_for_test() -> Result<(), String> {
     let executable = env::current_exe().map_err(|e| e.to_string())?;
-    let is_test = executable.parent().is_some_and(|dir| dir.ends_with("deps"));
-    if !is_test || env::var_os("CARGO_BIN_EXE_baton").is_some() {
+    let Some(profile_dir) = profile_of_test(&executable) else { return Ok(()) };
+    if env::var_os("CARGO_BIN_EXE_baton").is_some() {
         return Ok(());
     }
-    let profile_dir = executable.ancestors().nth(2).ok_or("the test is outside a build")?;
     let profile = profile_dir.file_name().filter(|name| *name != "debug");
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     without_package(&mut cargo).args(["build", "--quiet", "-p", "baton-server", "--profile"]);

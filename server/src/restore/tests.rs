@@ -71,7 +71,7 @@ fn a_backup_of_0_2_is_restored_but_only_into_an_empty_directory() {
     fs::create_dir_all(data.join("lost+found")).unwrap();
     fs::write(data.join(PARTIAL_FILE_NAME), &OF_0_2[..9]).unwrap();
     fs::write(data.join(FLOOR_FILE_NAME), "5").unwrap();
-    run(Options { token_floor: Some(77), ..folder.options(OF_0_2) }).unwrap();
+    let _ = run(Options { token_floor: Some(77), ..folder.options(OF_0_2) }).unwrap();
     let copy = pending(&data).unwrap();
     assert_eq!(fs::read_to_string(&copy).unwrap(), OF_0_2);
     assert_eq!(copy.metadata().unwrap().mode() & 0o777, 0o600);
@@ -90,7 +90,7 @@ fn offsets_are_not_skipped_silently() {
     let end = BackupRecord::End { checksum: crc32c::crc32c(cut.as_bytes()), has_all_topics: false };
     let text = format!("{cut}{}\n", serde_json::to_string(&end).unwrap());
     assert!(folder.error_of(&text).contains("offsets of the topic \"orders\""));
-    run(Options { skip_missing_topics: true, ..folder.options(&text) }).unwrap();
+    let _ = run(Options { skip_missing_topics: true, ..folder.options(&text) }).unwrap();
 
     let summary = Summary::read(&folder.options(OF_0_2).file).unwrap();
     let with_id = |id_if_new| {
