@@ -229,8 +229,8 @@ mod tests {
         };
         assert!(node(&["node1"]).unwrap_err().contains("baton certificate ca"));
         let ca = || run(Command::Ca { out: dir.clone(), days: 3_650, output: Output::default() });
-        ca().unwrap();
-        node(&["node1", "10.0.0.1"]).unwrap();
+        let _ = ca().unwrap();
+        let _ = node(&["node1", "10.0.0.1"]).unwrap();
         let _ = run(Command::Client { name: "ann".into(), files: files() }).unwrap();
 
         let path = |name: &str| dir.join("new").join(name);
