@@ -91,7 +91,9 @@ class Cluster[C: Connection](ABC):
     def start_node(self, node: int) -> None:
         self._starts += 1
         command = [self.binary, *self.build_arguments(node, self._folder / f"data-{node}")]
-        self.nodes[node] = Process(command, self._folder / f"process-{self._starts}", {})
+        # As a variable, because earlier releases lack the option.
+        settings = {"BATON_NEW_CLUSTER_WAIT_MS": 0}
+        self.nodes[node] = Process(command, self._folder / f"process-{self._starts}", settings)
 
     def kill_node(self, node: int) -> None:
         self.nodes.pop(node).kill()
@@ -134,7 +136,6 @@ class Baton(Cluster[Http]):
         return [
             *("serve", "--node-id", str(node + 1), "--data", str(data)),
             *("--http", f"127.0.0.1:{self.ports[node]}", "--peers", peers),
-            *("--new-cluster-wait-ms", "0"),
         ]
 
     async def wait_until_ready(self) -> None:
