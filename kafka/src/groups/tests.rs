@@ -8,6 +8,7 @@ mod failed_reads;
 mod http_workers;
 mod locks;
 mod long_polls;
+mod overload;
 mod principals;
 mod reasons;
 mod streams;

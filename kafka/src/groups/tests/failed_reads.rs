@@ -69,7 +69,7 @@ async fn read(groups: &NodeGroups, version: i16) -> Answer {
     (response.error_code, partitions.map(|p| (p.committed_offset, p.error_code)).collect())
 }
 
-async fn check_temporary_error(groups: &NodeGroups, code: i16) {
+pub(super) async fn check_temporary_error(groups: &NodeGroups, code: i16) {
     let answers = join_all((1..=10).map(|version| read(groups, version))).await;
     for (version, answer) in (1..).zip(answers) {
         let expected = match version {
