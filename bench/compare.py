@@ -3,7 +3,7 @@
 Both clusters stay up and take short turns, because the speed of a shared machine varies. Each
 figure is the median of the rounds, and the ratio NEW/OLD is computed per round. To see the noise,
 name one binary twice. Data goes to TMPDIR, which should be on a real disk. All cases together take
-about four minutes, once the workers of the libraries are built.
+about fifteen minutes, once the workers of the libraries are built.
 """
 
 import argparse
