@@ -247,9 +247,17 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
 /// The provider of this build. A program may contain others, so the default is not certain.
 #[expect(deprecated, reason = "aws-lc-rs has post-quantum algorithms, but is slow to build")]
 fn provider() -> Arc<CryptoProvider> {
-    // P-384 would come first, and makes a handshake several times as expensive for the node.
+    // A client sends a key for the first group, and nodes do not accept P-384.
     let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
     Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
+}
+
+/// A rustls server chooses P-384 whenever both sides have it, whatever their order. That takes
+/// another round trip, and several times the CPU time. TLS 1.3 requires every client to have P-256.
+fn server_provider() -> Arc<CryptoProvider> {
+    let mut provider = Arc::unwrap_or_clone(provider());
+    provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
+    Arc::new(provider)
 }
 
 fn unusable(file: &Path, e: &dyn fmt::Display) -> FileError {
@@ -317,7 +325,7 @@ fn client_config(
 fn configs(files: &TlsFiles, contents: &[Vec<u8>]) -> Result<Configs, FileError> {
     let identity = Identity::parse((&files.certificate, &contents[0]), (&files.key, &contents[1]))?;
     let server = |verifier| -> Result<Arc<ServerConfig>, FileError> {
-        let mut config = ServerConfig::builder_with_provider(provider())
+        let mut config = ServerConfig::builder_with_provider(server_provider())
             .with_safe_default_protocol_versions()
             .map_err(|e| FileError(e.to_string()))?
             .with_client_cert_verifier(verifier)

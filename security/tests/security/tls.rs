@@ -73,6 +73,19 @@ async fn connect_client(ca: Option<&Path>, to: &NodeTls, address: &str) -> io::R
 }
 
 #[tokio::test]
+async fn a_node_accepts_the_first_key_exchange_and_avoids_the_expensive_one() {
+    let ca = TestCa::new().expect("a CA");
+    let node = node(&ca, &ca.issue(&["localhost"]).expect("a certificate"));
+    let (a, b) = duplex(1 << 16);
+    let (_, accepted) = tokio::join!(node.connect_peer(a, "localhost:1"), node.accept_peer(b));
+    let accepted = accepted.expect("a handshake");
+    let session = accepted.get_ref().1;
+    let group = session.negotiated_key_exchange_group().expect("a key exchange");
+    assert_eq!(group.name(), rustls::NamedGroup::X25519);
+    assert_eq!(session.handshake_kind(), Some(rustls::HandshakeKind::Full));
+}
+
+#[tokio::test]
 async fn nodes_of_one_ca_connect() {
     let ca = TestCa::new().expect("a CA");
     let issue = || ca.issue(&["localhost"]).expect("a certificate");
