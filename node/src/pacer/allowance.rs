@@ -12,9 +12,14 @@ const STRAINED_PERIOD: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_millis(50);
 /// The allowance of an idle node, and about what one core does in a period.
 const INITIAL: usize = 64;
-/// Work continues even if every period is late: at least this much after the longest rest.
-const MIN: usize = 12;
-const REST_MAX: Duration = Duration::from_millis(200);
+/// Work continues even if every period is late: at least this much after the longest rest. It must
+/// fit into the CPU time that heartbeats leave on the smallest node, or the backlog keeps growing
+/// until they time out.
+const MIN: usize = 4;
+/// The longest rest for one late period. A single pause of the process then refuses no request.
+const REST_STEP_MAX: Duration = Duration::from_millis(200);
+/// Periods that end late during a rest prolong it, up to this length.
+const REST_MAX: Duration = Duration::from_secs(1);
 /// How long a node is strained after a late period.
 const STRAINED_FOR: Duration = Duration::from_secs(2);
 
@@ -130,7 +135,8 @@ impl Allowance {
         self.period = STRAINED_PERIOD;
         self.late_at = Some(now);
         let since = self.rest.map_or(now, |rest| rest.since);
-        self.rest = Some(Rest { since, until: (now + delay).min(since + REST_MAX) });
+        let until = now + delay.min(REST_STEP_MAX);
+        self.rest = Some(Rest { since, until: until.min(since + REST_MAX) });
     }
 
     fn grow(&mut self, spent: usize, now: Instant) {

@@ -36,10 +36,37 @@ fn the_allowance_doubles_until_a_period_is_late_then_rests_and_grows_slowly() {
 }
 
 #[test]
-fn work_continues_although_every_period_is_late() {
+fn a_little_work_continues_although_every_period_is_late() {
     let (mut allowance, mut now) = (Allowance::default(), Instant::now());
     let admitted = [400; 6].map(|ms| next_period(&mut allowance, ms, &mut now));
-    assert_eq!(admitted, [0, 12, 0, 12, 0, 12]);
+    assert_eq!(admitted, [0, 0, 4, 0, 0, 4]);
+}
+
+#[test]
+fn the_rest_after_a_single_pause_is_shorter_than_a_request_waits() {
+    let (mut allowance, mut now) = (Allowance::default(), Instant::now());
+    next_period(&mut allowance, 10_000, &mut now);
+    let resumed = now;
+    while next_period(&mut allowance, 0, &mut now) == 0 {}
+    assert!(now - resumed < TURN_WAIT);
+}
+
+/// A model of a node with 3 % of a core. Heartbeats and refusals take four fifths of that, and a
+/// commit takes 15 ms of its time. The flood begins with a backlog.
+#[test]
+fn a_flood_lets_a_small_node_work_off_its_backlog() {
+    let (mut allowance, mut now) = (Allowance::default(), Instant::now());
+    let (mut backlog_ms, mut commits) = (600_u64, 0);
+    let end = now + Duration::from_secs(30);
+    while now < end {
+        let began = now;
+        let admitted = next_period(&mut allowance, backlog_ms, &mut now) as u64;
+        let spare_ms = (now - began).as_millis() as u64 / 5;
+        backlog_ms = backlog_ms.saturating_sub(spare_ms) + 15 * admitted;
+        commits += admitted;
+        assert!(backlog_ms <= 600, "the backlog has grown to {backlog_ms} ms");
+    }
+    assert!(backlog_ms < 200 && commits > 200, "{backlog_ms} ms behind after {commits} commits");
 }
 
 #[test]
