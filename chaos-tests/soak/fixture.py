@@ -1,4 +1,4 @@
-"""Lets a release write its fixture: `cargo xtask fixture VERSION`.
+"""Lets this version write its fixture before it is released: `cargo xtask fixture`.
 
 A fixture has the data directories of three nodes, a backup, and what the release itself responded
 to some reads. `old_data.rs` in `chaos-tests/processes` expects the same of every later build.
@@ -10,11 +10,10 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-import time
 from pathlib import Path
 from typing import Any
 
-from cluster import ROOT, Cluster, clean_environment, wait_until
+from cluster import BATON, ROOT, Cluster, clean_environment, wait_until
 
 SHARDS = 2
 # No test listens on these ports, so the stored addresses lead nowhere.
@@ -24,6 +23,7 @@ INCARNATION = "0123456789abcdef0123456789abcdef"
 STABLE = {
     *("items", "topic", "topic_id", "partitions", "partition", "weights", "zones"),
     *("offsets", "offset", "metadata", "key", "weight", "suspended", "reason"),
+    *("value", "pool", "pools"),
     *("members", "member_id", "member_epoch", "group_epoch", "owner", "token", "state"),
     *("records", "revision", "kind", "cause", "at_ms"),
     *("consumer.heartbeat.interval.ms", "consumer.session.timeout.ms"),
@@ -39,13 +39,8 @@ def select(value: Any, fields: set[str]) -> Any:
 
 
 class Writer:
-    def __init__(self, version: str, binary: str, folder: Path) -> None:
-        self.binary = binary
-        self.release = tuple(int(part) for part in version.removesuffix("-dev").split("."))
-        self.has_backup = not version.endswith("-dev")
+    def __init__(self, folder: Path) -> None:
         self.cluster = Cluster(folder, {"peers": PEERS, "shards": str(SHARDS)})
-        for node in self.cluster.nodes:
-            node.binary = binary
         self.reads: list[str] = []
 
     def ask(self, method: str, path: str, body: object = None, refusal: str | None = None) -> Any:
@@ -70,7 +65,7 @@ class Writer:
         wait_until(f"{group} has its offsets", is_accepted)
 
     def write_data(self, name: str) -> None:
-        """A topic, settings, offsets and keys, and a command that the log has but refuses."""
+        """A topic, settings and offsets, and a command that the log has but refuses."""
         self.ask("PUT", f"/v1/topics/{name}", {"partitions": 4})
         self.ask("PUT", f"/v1/topics/{name}", {"partitions": 2}, refusal="TOPIC_CANNOT_SHRINK")
         self.ask("PATCH", f"/v1/groups/{name}/config", {"consumer.heartbeat.interval.ms": 2000})
@@ -78,33 +73,42 @@ class Writer:
         self.commit(name, [{**position, "partition": p, "offset": 100 + p} for p in range(4)])
         self.reads += [f"/v1/topics/{name}", f"/v1/groups/{name}/config"]
         self.reads.append(f"/v1/groups/{name}/offsets")
-        if self.release >= (0, 3, 0):
-            keys = f"/v1/groups/{name}-keys/keys"
-            self.ask("PATCH", keys, {"add": [{"key": "acme", "weight": 3}, {"key": "bolt/ü"}]})
-            self.commit(f"{name}-keys", [{"key": "acme", "offset": 4711, "metadata": "cursor"}])
-            self.reads += [keys, f"/v1/groups/{name}-keys/offsets"]
-        if self.release >= (0, 4, 0):
-            self.ask("PATCH", keys, {"suspend": ["bolt/ü"], "reason": "unpaid"})
+
+    def write_keys(self, group: str) -> None:
+        """Keys with every attribute, a suspended key, and a removed key that can be restored."""
+        keys = f"/v1/groups/{group}/keys"
+        acme = {"key": "acme", "weight": 3, "value": "https://größe.example", "pool": "eu"}
+        self.ask("PATCH", keys, {"add": [acme, {"key": "bolt/ü"}, {"key": "cato", "value": "old"}]})
+        self.commit(group, [{"key": "acme", "offset": 4711, "metadata": "cursor"}])
+        self.ask("PATCH", keys, {"suspend": ["bolt/ü"], "reason": "unpaid"})
+        self.ask("PATCH", keys, {"remove": ["cato"]})
+        self.reads += [keys, f"/v1/groups/{group}/offsets"]
 
     def write_members(self, topic: str) -> None:
-        """One group with a working member, and one with the holds of a removed member."""
-        for group in f"{topic}-working", f"{topic}-held":
+        """Groups with a working member, a removed member's holds, and a member of a pool."""
+        keys = [{"key": f"k{number}", "value": str(number), "pool": "eu"} for number in range(4)]
+        self.ask("PATCH", f"/v1/groups/{topic}-pooled/keys", {"add": keys})
+        subscriptions: dict[str, dict[str, Any]] = {
+            f"{topic}-working": {"subscribed_topics": [topic]},
+            f"{topic}-held": {"subscribed_topics": [topic]},
+            f"{topic}-pooled": {"keys": True, "pools": ["eu"]},
+        }
+        for group, subscription in subscriptions.items():
             path = f"/v1/groups/{group}"
             self.ask("PATCH", f"{path}/config", {"consumer.session.timeout.ms": 1_800_000})
-            time.sleep(1)  # The oldest releases cannot wait for a setting.
-            self.join(path, topic)
+            self.join(path, subscription)
             if group.endswith("held"):
                 self.ask("DELETE", f"{path}/members/worker?force=true")
             history = self.ask("GET", f"{path}/history")["records"]
             self.reads += [path, f"{path}/assignment"]
             self.reads.append(f"{path}/history?until={history[-1]['revision']}")
 
-    def join(self, path: str, topic: str) -> None:
-        request: dict[str, Any] = {"incarnation": INCARNATION, "member_epoch": 0, "owned": []}
-        request["subscribed_topics"] = [topic]
+    def join(self, path: str, subscription: dict[str, Any]) -> None:
+        request = {"incarnation": INCARNATION, "member_epoch": 0, "owned": [], **subscription}
 
         def owns_all() -> bool:
             response = self.ask("POST", f"{path}/members/worker/heartbeat", request)
+            request.pop("pools", None)  # Only a join may name them.
             request["member_epoch"] = response["member_epoch"]
             return any(len(t["partitions"]) == 4 for t in response["assignment"] or [])
 
@@ -131,22 +135,22 @@ class Writer:
         folder, expected = self.cluster.folder, {}
         self.cluster.start()
         self.write_data("orders")
-        if self.has_backup:
-            environment = clean_environment() | {"BATON_SERVERS": self.cluster.servers}
-            command = [self.binary, "backup", "backup.jsonl"]
-            subprocess.run(command, cwd=folder, env=environment, check=True)
-            expected["restored"] = self.record(RESTORED)
+        self.write_keys("orders-keys")
+        environment = clean_environment() | {"BATON_SERVERS": self.cluster.servers}
+        subprocess.run([BATON, "backup", "backup.jsonl"], cwd=folder, env=environment, check=True)
+        expected["restored"] = self.record(RESTORED)
         self.write_members("orders")
         self.force_snapshots()
         # These changes are only in the log, and in some checkpoints.
         self.write_data("payments")
+        self.write_keys("payments-keys")
         self.write_members("payments")
         expected["opened"] = self.record(STABLE)
         (folder / "expected.json").write_text(json.dumps(expected, indent=1, ensure_ascii=False))
         self.cluster.nodes[0].end(signal.SIGTERM)
         self.cluster.end()
         names = [node.data.name for node in self.cluster.nodes]
-        return [*names, "expected.json", *(["backup.jsonl"] if self.has_backup else [])]
+        return [*names, "expected.json", "backup.jsonl"]
 
 
 def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -155,12 +159,12 @@ def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo:
     return entry
 
 
-def main(version: str, binary: str) -> None:
+def main(version: str) -> None:
     archive = ROOT / "chaos-tests" / "fixtures" / f"{version}.tar.gz"
     if archive.exists():
         sys.exit(f"{archive} exists, and a fixture is never rewritten")
     with tempfile.TemporaryDirectory(prefix="baton-fixture-") as folder:
-        writer = Writer(version, binary, Path(folder) / "cluster")
+        writer = Writer(Path(folder) / "cluster")
         try:
             names = writer.write()
         finally:

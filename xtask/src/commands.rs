@@ -36,9 +36,7 @@ pub fn all() -> Command {
             plain("vectors", "Record the steps that the clients in other languages replay"),
             plain("dashboard", "Check the dashboard's built files, and test it in a browser"),
             bugs::command(),
-            plain("fixture", "Let a release write the data that later versions must open").arg(
-                clap::Arg::new("version").required(true).help("A version in xtask/releases.txt"),
-            ),
+            plain("fixture", "Let this version write the data that later versions must open"),
             plain("upgrade", "Upgrade a cluster of an earlier version under load and faults")
                 .arg(commit.help("The commit of the earlier version")),
         ])

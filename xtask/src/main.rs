@@ -81,7 +81,7 @@ fn run_command() -> Result<()> {
             package("baton-process-tests --bin nemesis")
         }
         "upgrade" => upgrade(arguments.get_one::<String>("commit").expect("clap requires it")),
-        "fixture" => fixture(arguments.get_one::<String>("version").expect("clap requires it")),
+        "fixture" => fixture(),
         "golden" => package("baton-golden"),
         "clients" => {
             cargo("build -p baton-server")?;
@@ -121,11 +121,11 @@ fn build_commit(commit: &str, profile: &str) -> Result<PathBuf> {
     Ok(target)
 }
 
-/// Lets a release write its data directories and a backup into `chaos-tests/fixtures/`.
-fn fixture(version: &str) -> Result<()> {
-    let old = build_commit(releases::commit(version)?, "dev")?.join("debug/baton");
+/// Lets this version write its data directories and a backup into `chaos-tests/fixtures/`.
+fn fixture() -> Result<()> {
+    cargo("build -p baton-server")?;
     let script = format!("{}/fixture.py", test::clients::SOAK);
-    run(Command::new("python3").args(["-B", &script, version]).arg(&old).env("BATON", &old))
+    run(Command::new("python3").args(["-B", &script, env!("CARGO_PKG_VERSION")]))
 }
 
 /// Upgrades a cluster from an earlier commit node by node.

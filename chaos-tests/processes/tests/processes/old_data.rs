@@ -175,11 +175,14 @@ releases! {
     data_of_0_6_opens "0.6.0"
     data_of_0_7_opens "0.7.0"
     data_of_0_8_opens "0.8.0"
+    data_of_0_9_opens "0.9.0"
 }
 
 #[test]
 fn every_release_has_a_fixture() {
     let releases = fs::read_to_string(workspace_root().join("xtask/releases.txt")).unwrap();
     let lines = releases.lines().filter(|line| !line.starts_with('#'));
-    assert_eq!(Vec::from_iter(lines.filter_map(|line| line.split(' ').next())), VERSIONS);
+    let released = Vec::from_iter(lines.filter_map(|line| line.split(' ').next()));
+    // A version writes its fixture before it is released.
+    assert!(VERSIONS.starts_with(&released), "{released:?}");
 }
