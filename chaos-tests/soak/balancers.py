@@ -184,6 +184,7 @@ def check(name: str, mode: str, folder: Path) -> None:
     b.run("group repair billing", 1, "quarantine")
     b.run("group drain billing --rack none", 1, "rack")
     b.start("run --singleton job -- sh -c 'echo is-running; sleep 60'", "is-running").terminate()
+    b.run(f"stress --servers {b.url} --duration 10s --workers 2 --dir .", expected="passed")
     check_browser(b)
 
     for node, how in zip(b.cluster.nodes, [signal.SIGTERM, signal.SIGKILL], strict=False):
