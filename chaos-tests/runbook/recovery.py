@@ -125,6 +125,8 @@ def diverged_replica(operator: Operator) -> None:
         for offset in range(4700, 4712):
             commit(witness, offset)
         add_key(witness, "lost")
+        # A log records that an entry is committed only with its next write.
+        add_key(witness, "last")
         witness.end(signal.SIGKILL)
         rewound.end(signal.SIGKILL)
         rewound.data = copy
