@@ -171,7 +171,7 @@ impl GroupLogStore {
         self.writer.health().wait_for_log_space().await;
     }
 
-    /// Whether the log is larger than its limit.
+    /// Whether new entries wait for the log to shrink.
     pub fn is_oversized(&self) -> bool {
         self.wait_for_log_space().now_or_never().is_none()
     }

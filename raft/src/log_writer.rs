@@ -137,9 +137,14 @@ impl LogHealth {
     }
     /// Waits while the log is larger than its limit, so that snapshots can shrink it. Returns after
     /// [`SPACE_TIMEOUT_MS`] in any case, because a snapshot may hang.
+    ///
+    /// Does not wait on a nearly full disk. No snapshot is written there, so every entry would be
+    /// late until space is freed, and with it the heartbeats of its group.
     pub async fn wait_for_log_space(&self) {
         for _ in 0..SPACE_TIMEOUT_MS / SPACE_POLL_MS {
-            if !self.oversized.load(Ordering::Acquire) && !self.cache_full.load(Ordering::Acquire) {
+            let is_too_large =
+                self.oversized.load(Ordering::Acquire) || self.cache_full.load(Ordering::Acquire);
+            if !is_too_large || self.disk.stops_checkpoints() {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(SPACE_POLL_MS)).await;

@@ -35,6 +35,10 @@ impl DiskSpace {
     pub fn wanted_bytes(&self) -> u64 {
         self.wanted.load(Ordering::Relaxed)
     }
+    /// Whether checkpoints and snapshots wait for space.
+    pub(super) fn stops_checkpoints(&self) -> bool {
+        self.free_bytes() <= CHECKPOINT_BYTES
+    }
 }
 
 /// The checks of a log writer. They need the disk, so they are not repeated for each write.

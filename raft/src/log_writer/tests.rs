@@ -260,6 +260,33 @@ async fn pinning_groups_are_reported_and_an_oversized_log_delays_writes() {
 }
 
 #[tokio::test]
+async fn writes_are_delayed_only_while_the_disk_has_room_for_a_snapshot() {
+    for has_too_many_segments in [true, false] {
+        let disk = SimDisk::new();
+        let (writer, _) = start(&disk, 1);
+        let health = writer.health();
+        if has_too_many_segments {
+            for i in 1..=40 {
+                write(&writer, 1, vec![entry(1, i, 8_000)]).await.unwrap();
+            }
+        } else {
+            health.cache_full.store(true, Ordering::Release);
+        }
+        let is_delayed = async || {
+            // The writer measures the disk when it has a job.
+            writer.durable_positions().await.unwrap();
+            health.wait_for_log_space().now_or_never().is_none()
+        };
+        eventually_async("writes are delayed", async || is_delayed().await).await;
+        disk.set_full(true);
+        eventually_async("writes are on time", async || !is_delayed().await).await;
+        disk.set_full(false);
+        eventually_async("writes are delayed again", async || is_delayed().await).await;
+        writer.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn large_batches_are_split_and_keep_their_order() {
     let disk = SimDisk::new();
     let (writer, _) = start_with(&disk, 16 << 20, 4);

@@ -15,7 +15,7 @@ const GENERATED: &[&str] = &[
 
 /// The most words that each hand-written page may have, as `wc -w` counts them.
 pub const LIMITS: &[(&str, usize)] = &[
-    ("CHANGELOG.md", 2_630),
+    ("CHANGELOG.md", 2_636),
     ("CONTRIBUTING.md", 915),
     ("README.md", 1_060),
     ("docs/README.md", 290),
@@ -67,7 +67,7 @@ pub const LIMITS: &[(&str, usize)] = &[
     ("docs/operations/upgrade.md", 540),
     ("docs/reference/README.md", 15),
     ("docs/reference/glossary.md", 665),
-    ("docs/reference/performance.md", 2_155),
+    ("docs/reference/performance.md", 2_149),
     ("docs/reference/protocol.md", 3_900),
     ("docs/workers/assignors.md", 795),
     ("docs/workers/failures.md", 1_360),
