@@ -73,6 +73,19 @@ class Sink:
         return self.answers.readline().strip()
 
 
+class TimedMachine(_machine.Machine):
+    """Remembers when it decided on a lease or a grant. The thread can be blocked beyond the lease
+    before it logs them."""
+
+    def handle_response(self, number, response, now):
+        self.decided_at = now
+        super().handle_response(number, response, now)
+
+    def _apply_assignment_step(self, now):
+        self.decided_at = now
+        super()._apply_assignment_step(now)
+
+
 class LoggedKeeper(_lease.LeaseKeeper):
     """Logs grants and leases before they count, and ends after they count."""
 
@@ -92,9 +105,9 @@ class LoggedKeeper(_lease.LeaseKeeper):
         now = _clock.now()
         match effect:
             case _machine.Lease(deadline):
-                self.log.put("lease", now, self.label, deadline)
+                self.log.put("lease", self._machine.decided_at, self.label, deadline)
             case _machine.Grant(granted):
-                self.changes("grant", now, granted)
+                self.changes("grant", self._machine.decided_at, granted)
             case _machine.Stop(granted):
                 self.changes("stop", now, granted)
             # The lease records show when a lease has lapsed.
@@ -223,6 +236,7 @@ def fork(log, members):
 
 def start(o, log):
     members = []
+    _lease.Machine = TimedMachine
     for i in range(o.members):
         label, sink = f"{o.name}-{i}", Sink(o.sink, o.slow_write_ms)
         work = handler(log, sink, label, o)

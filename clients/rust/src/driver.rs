@@ -83,6 +83,9 @@ pub(crate) struct MemberDriver {
     pub counted_jumps: Nanos,
     /// Its value when the last heartbeat was sent.
     pub jumps_at_heartbeat: Nanos,
+    /// When the state machine last decided on a lease or a grant. Events carry this time, because
+    /// the process can be suspended beyond the lease before it reports them.
+    pub decided_at: Nanos,
     pub pace: Pace,
     pub reporter: Reporter,
     pub stalls: stalls::StallReporter,
@@ -231,7 +234,8 @@ impl MemberDriver {
     fn count_clock_jumps(&mut self) {
         let jumps = clock::jumps();
         let jump = jumps - std::mem::replace(&mut self.counted_jumps, jumps);
-        self.machine.count_clock_jump(jump, clock::now());
+        self.decided_at = clock::now();
+        self.machine.count_clock_jump(jump, self.decided_at);
         self.carry_out_effects();
     }
 
@@ -246,7 +250,8 @@ impl MemberDriver {
             _ => KeyNames::default(),
         };
         let (seen, deadline) = (self.machine.seen(), self.machine.deadline());
-        self.machine.handle_response(ticket, outcome, clock::now());
+        self.decided_at = clock::now();
+        self.machine.handle_response(ticket, outcome, self.decided_at);
         match self.machine.deadline() {
             None if deadline.is_none() => follow_majority(&self.context, &mut self.machine),
             Some(new) if Some(new) != deadline => {
@@ -288,9 +293,10 @@ impl MemberDriver {
                 Report::Failed(panic) => return Err(EndReason::Failed(panic)),
             }
         }
+        self.decided_at = clock::now();
         for (callback, granted) in [(Callback::Revoke, revoked), (Callback::Lost, lost)] {
             if !granted.is_empty() {
-                self.machine.callback_finished(callback, &granted, clock::now());
+                self.machine.callback_finished(callback, &granted, self.decided_at);
             }
         }
         self.delay_next_batch();
@@ -388,13 +394,13 @@ impl MemberDriver {
             self.stalls.follow_preparations(&effect);
             match effect {
                 Effect::Lease { deadline } => {
-                    s.emit(Event::Lease { at: clock::now(), deadline });
+                    s.emit(Event::Lease { at: self.decided_at, deadline });
                     s.table.renew(deadline.saturating_add(self.counted_jumps));
                 }
                 Effect::Grant(granted) => {
                     // Emit grants before the partitions can be used, and stops after their use
                     // ends. The events then cover every use.
-                    let at = clock::now();
+                    let at = self.decided_at;
                     for (partition, token) in &granted {
                         s.emit(Event::Granted { partition: partition.clone(), token: *token, at });
                     }

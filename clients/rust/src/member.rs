@@ -88,6 +88,7 @@ impl<L: Listener> Builder<L> {
             stall_timeout,
             progress_timeout: s.progress_timeout,
             counted_jumps: clock::jumps(),
+            decided_at: clock::now(),
             jumps_at_heartbeat: 0,
             pace: Pace::default(),
             stalls: Default::default(),

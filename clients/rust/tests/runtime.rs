@@ -54,6 +54,24 @@ fn a_stalled_runtime_keeps_its_lease_until_the_stall_timeout() {
     runtime.block_on(eventually_async("the member rejoins", async || member.connected()));
 }
 
+/// The process can be suspended between the two events. A checker would take a grant after the end
+/// of its lease for a second owner.
+#[test]
+fn a_grant_has_the_time_of_the_response_that_brought_its_lease() {
+    let (_server, address, _) = server(60_000);
+    let (events, received) = mpsc::channel();
+    let builder = Member::builder([address], "g").topics(["t"]).on_event(move |event| {
+        if let Event::Lease { at, .. } | Event::Granted { at, .. } = event {
+            let _ = events.send((matches!(event, Event::Granted { .. }), *at));
+        }
+    });
+    let runtime = one_thread();
+    let _member = runtime.block_on(builder.spawn()).unwrap();
+    let (is_grant, leased_at) = received.recv_timeout(PATIENCE).unwrap();
+    assert!(!is_grant, "the lease comes first");
+    assert_eq!(received.recv_timeout(PATIENCE).unwrap(), (true, leased_at));
+}
+
 #[test]
 fn a_member_ends_with_the_runtime_of_its_program() {
     let (server, address, _) = server(60_000);

@@ -87,6 +87,10 @@ func (w *worker) prepare(ctx context.Context, u *baton.Upcoming) (int64, error) 
 func (w *worker) work(ctx context.Context, g *baton.Guard, count int64) error {
 	used, isRegistered, committed := clock.Now(), false, int64(0)
 	commitAt := used + millis(commitEveryMs)
+	// The process can have been suspended beyond the lease since the grant.
+	if _, err := g.Check(); err != nil {
+		return err
+	}
 	w.record("grant", used, g, g.Token())
 	defer func() {
 		// After a loss, others may have had the partition for some time.

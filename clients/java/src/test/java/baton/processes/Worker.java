@@ -121,7 +121,8 @@ public final class Worker implements WarmHandler<Long> {
     boolean isRegistered = false;
     AtomicLong used = new AtomicLong(time());
     long commitAt = time() + millis("commit-every-ms").toNanos();
-    log("grant", used, label, guard, guard.token());
+    // The process can have been suspended beyond the lease since the grant.
+    log("grant", used, label, guard, guard.check());
     try {
       do {
         while (time() < blockedUntil) {
