@@ -299,7 +299,7 @@ fn state() -> Result<()> {
 
 fn clients() -> Result<()> {
     cargo("build -p baton-server")?;
-    run_package("baton-kafka-clients", &["clients".into(), "3.6.2".into(), "4.4.0".into()])?;
+    run_package("baton-kafka-clients", &["clients".into(), "4.4.0".into(), "3.6.2".into()])?;
     run_package("baton-kafka-clients", &["held".into()])?;
     run_package("baton-kafka-clients", &["disconnects".into()])
 }

@@ -260,7 +260,7 @@ const NOTES: &str = "\
   Baton avoids this by adding an error code to each partition.
 - **kafkajs** fetches its previous partitions if its connection closes while it rejoins, and its
   commits fail until the next rebalance. This also happens without Baton. With one port per broker,
-  a broker's return to a restarted node can cause it too.
+  a broker's return to a restarted node can cause it too, and can delay a rebalance by 30 s.
 - **kafkajs** retries a killed coordinator until it runs out of retries, 40 s by default. Until it
   has rejoined, `commitOffsets` either fails or silently does nothing.
 - **kafka-python:** a member ends up without partitions if a rebalance outlasts the timeout of
