@@ -88,6 +88,15 @@ impl Node {
         queue.send(ShardMessage::ConnectionEnded { group, member, heard_at });
     }
 
+    /// Reports that a Kafka member's heartbeats wait behind its commits. If this node leads the
+    /// group, it renews the member's session.
+    pub fn heartbeat_delayed(&self, group: GroupId, member: MemberId) {
+        let shard = shard_of(&group, self.0.config.shards);
+        let message = ShardMessage::HeartbeatDelayed { group, member, heard_at: self.0.now() };
+        // If the queue is full, a later commit renews the session.
+        self.0.shards[usize::from(shard)].queue.send(message);
+    }
+
     /// Executes the heartbeat of a Kafka member. If this node leads the group, it delays the
     /// response until there is news for the member. The `deadline` does not include that time.
     pub fn request_long_poll(

@@ -7,7 +7,7 @@
 //! | of a classic group | by `Transition::restart_session` | `ExpireClassicSession` |
 //!
 //! A batch that names a member restarts its session too, unless it only takes partitions
-//! (`follow_group` in `timer_updates`).
+//! (`follow_group` in `timer_updates`). So does [`Shard::heartbeat_delayed`].
 
 use super::{actions::Now, fields::Shard, leader_state::LeaderState};
 use crate::{
@@ -76,6 +76,23 @@ fn session_of(group: &Group, member: &MemberId) -> Option<u64> {
 }
 
 impl Shard {
+    /// Renews the running session of a Kafka member that was heard at `heard_at`, but whose
+    /// heartbeats wait behind its commits (`safety.md` 37). A classic group needs no such call,
+    /// because commits renew its sessions.
+    pub fn heartbeat_delayed(&mut self, group: &GroupId, member: &MemberId, heard_at: Millis) {
+        let Some(leader) = &mut self.leader_state else { return };
+        let stored = self.state.groups.get(group).and_then(|g| g.members.get(member));
+        let timer = Timer::ExpireSession { member: member.clone() };
+        if let Some(m) = stored.filter(|m| m.is_kafka())
+            && leader
+                .timers
+                .deadline(group, &timer)
+                .is_some_and(|at| at < heard_at + m.session_enforced_ms)
+        {
+            leader.timers.renew(group, timer, heard_at, m.session_enforced_ms);
+        }
+    }
+
     /// Handles a Kafka member's closed connection, which can reveal a killed process long before
     /// its session expires. If the group sets `consumer.disconnect.timeout.ms`, the member has that
     /// long to return. `heard_at`: when it was heard last on this connection. If it was heard

@@ -142,3 +142,34 @@ fn a_classic_member_keeps_its_session_unless_the_group_sets_the_timeout() {
         assert_eq!(names_it, setting.is_some());
     }
 }
+
+#[test]
+fn a_delayed_heartbeat_renews_the_session_of_a_kafka_member_only() {
+    let (mut w, _) = harness();
+    w.join(&mut HttpMember::new("http", &["t"]));
+    let delay = |w: &mut ShardHarness, member: &str, heard_ms_ago: u64| {
+        w.shard.heartbeat_delayed(&"g".into(), &member.into(), w.now.mono_ms - heard_ms_ago);
+    };
+    for _ in 0..10 {
+        w.advance(10_000);
+        ["a", "http", "unknown"].iter().for_each(|member| delay(&mut w, member, 0));
+    }
+    assert_eq!(w.group().members.keys().collect::<Vec<_>>(), [&"a".into()]);
+    // A report that has waited in a queue does not shorten the session.
+    delay(&mut w, "a", 5_000);
+    w.advance(44_999);
+    assert!(has_members(&w));
+    w.advance(1);
+    assert!(!has_members(&w));
+}
+
+#[test]
+fn a_connection_can_end_after_a_delayed_heartbeat() {
+    let (mut w, _) = harness();
+    w.advance(3_000);
+    w.shard.heartbeat_delayed(&"g".into(), &"a".into(), w.now.mono_ms);
+    w.advance(700);
+    end_connection(&mut w, "a", 700);
+    w.advance(15_000);
+    assert!(!has_members(&w));
+}

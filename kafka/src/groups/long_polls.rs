@@ -36,6 +36,8 @@ const AT_ONCE_MS: Millis = 20;
 const BUSY_INTERVAL_MS: Millis = 250;
 /// It keeps that interval for a while, because Java's client logs each change.
 const BUSY_FOR: Duration = Duration::from_secs(10);
+/// How often commits renew a session in place of the heartbeats that wait behind them.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a client does while the response to its heartbeat is late.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -119,6 +121,8 @@ struct Commits {
     last: Option<Instant>,
     /// When one came soon after another.
     last_busy: Option<Instant>,
+    /// When one has renewed its member's session.
+    last_renewal: Option<Instant>,
 }
 
 /// When a connection was opened.
@@ -258,6 +262,17 @@ impl Heartbeats {
         if before.is_some_and(|at| now - at < Duration::from_millis(BUSY_INTERVAL_MS)) {
             commits.last_busy = Some(now);
         }
+    }
+    /// Whether the current commit has to renew its member's session.
+    pub fn is_renewal_due(&self) -> bool {
+        let last = locked(&self.commits).last_renewal;
+        self.has_backlog() && last.is_none_or(|at| at.elapsed() >= RENEWAL_INTERVAL)
+    }
+    /// A commit has renewed the session of this member.
+    pub fn note_renewal(&self, group: &str, member: &MemberId) {
+        let now = Instant::now();
+        locked(&self.commits).last_renewal = Some(now);
+        locked(&self.members).entry((group.into(), member.clone())).and_modify(|at| *at = now);
     }
     /// Another request than a heartbeat is answered.
     pub fn note_response(&self, took: Duration) {

@@ -12,7 +12,10 @@ use super::{
     service::{Caller, NodeGroups},
 };
 use crate::{codec::messages::*, error_codes::*};
-use baton_coordinator::{command::Command, types::ids::Partition};
+use baton_coordinator::{
+    command::Command,
+    types::ids::{MemberId, Partition},
+};
 use baton_node::Deferrable;
 pub use completed::Completed;
 use failed_reads::{failed_topics, mark_unstable};
@@ -73,6 +76,7 @@ impl NodeGroups {
         commit.request.topics.retain(|t| caller.topic_error(t.topic_id, &t.name).is_none());
         let result = async {
             caller.check(&request.group_id)?;
+            self.renew_if_heartbeats_wait(caller, &request.group_id, &commit.sender.member);
             let offsets = request.topics.iter().map(|t| t.partitions.len()).sum();
             self.admit(caller, &request.group_id, Deferrable::Commit { offsets }).await?;
             self.lanes.of(&request.group_id).commit(commit).await
@@ -99,6 +103,15 @@ impl NodeGroups {
             topic_id: t.topic_id,
         });
         OffsetCommitResponse { topics: topics.collect(), ..Default::default() }
+    }
+
+    /// A heartbeat can wait behind slow commits until its client gives up and reconnects, and then
+    /// behind their retries (`safety.md` 37).
+    fn renew_if_heartbeats_wait(&self, caller: &Caller, group: &str, member: &MemberId) {
+        if caller.heartbeats.is_renewal_due() {
+            self.node.heartbeat_delayed(group.into(), member.clone());
+            caller.heartbeats.note_renewal(group, member);
+        }
     }
 
     pub(super) async fn txn_offset_commit(

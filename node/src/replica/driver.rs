@@ -296,6 +296,9 @@ impl ShardDriver {
             ShardMessage::ConnectionEnded { group, member, heard_at } => {
                 self.shared.shard().connection_ended(&group, &member, heard_at, now)
             }
+            ShardMessage::HeartbeatDelayed { group, member, heard_at } => {
+                self.shared.shard().heartbeat_delayed(&group, &member, heard_at)
+            }
             ShardMessage::PollAborted(aborted) => self.shared.shard().poll_aborted(&aborted, now),
         }
     }

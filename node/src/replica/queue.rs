@@ -60,6 +60,12 @@ pub enum ShardMessage {
         member: MemberId,
         heard_at: Millis,
     },
+    /// A Kafka member was heard at `heard_at`, but its heartbeats wait behind its commits.
+    HeartbeatDelayed {
+        group: GroupId,
+        member: MemberId,
+        heard_at: Millis,
+    },
     PollAborted(AbortedPoll),
     /// The commits of this round follow, and the round waits for their proposal.
     Round(u64),
@@ -69,9 +75,9 @@ impl ShardMessage {
     fn group(&self) -> Option<&GroupId> {
         match self {
             ShardMessage::Request(queued) => Some(&queued.request.group),
-            ShardMessage::Release { group, .. } | ShardMessage::ConnectionEnded { group, .. } => {
-                Some(group)
-            }
+            ShardMessage::Release { group, .. }
+            | ShardMessage::ConnectionEnded { group, .. }
+            | ShardMessage::HeartbeatDelayed { group, .. } => Some(group),
             ShardMessage::PollAborted(aborted) => Some(&aborted.group),
             ShardMessage::Round(_) => None,
         }

@@ -15,12 +15,12 @@ const GENERATED: &[&str] = &[
 
 /// The most words that each hand-written page may have, as `wc -w` counts them.
 pub const LIMITS: &[(&str, usize)] = &[
-    ("CHANGELOG.md", 2_636),
+    ("CHANGELOG.md", 2_641),
     ("CONTRIBUTING.md", 915),
     ("README.md", 1_060),
     ("docs/README.md", 290),
     ("docs/concepts/README.md", 675),
-    ("docs/concepts/guarantees.md", 1_685),
+    ("docs/concepts/guarantees.md", 1_683),
     ("docs/concepts/outages.md", 1_220),
     ("docs/getting-started/first-worker.md", 540),
     ("docs/getting-started/install.md", 410),
@@ -67,7 +67,7 @@ pub const LIMITS: &[(&str, usize)] = &[
     ("docs/operations/upgrade.md", 540),
     ("docs/reference/README.md", 15),
     ("docs/reference/glossary.md", 665),
-    ("docs/reference/performance.md", 2_149),
+    ("docs/reference/performance.md", 2_146),
     ("docs/reference/protocol.md", 3_900),
     ("docs/workers/assignors.md", 795),
     ("docs/workers/failures.md", 1_360),

@@ -28,6 +28,10 @@ impl Simulation {
             for n in 0..self.replicas.nodes.len() {
                 let clocks = self.replicas.clocks(n, self.now);
                 let shard = &mut self.replicas.nodes[n].shard;
+                // The last heartbeat of a client that hangs up can have waited behind its commits.
+                if !is_cut && self.now.is_multiple_of(3) {
+                    shard.heartbeat_delayed(&c.group, &c.id, clocks.mono_ms);
+                }
                 // The gateway ends the wait first.
                 shard.release(&c.group, &c.id, clocks);
                 shard.connection_ended(&c.group, &c.id, clocks.mono_ms, clocks);

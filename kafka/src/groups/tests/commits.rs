@@ -1,7 +1,8 @@
 //! Commits that wait for the lane.
 
 use super::*;
-use crate::error_codes::{COORDINATOR_LOAD_IN_PROGRESS, STALE_MEMBER_EPOCH};
+use crate::error_codes::{COORDINATOR_LOAD_IN_PROGRESS, STALE_MEMBER_EPOCH, UNKNOWN_MEMBER_ID};
+use baton_coordinator::types::setting::Setting;
 use futures_util::{future::join_all, poll};
 
 /// Commits the offset 100 + `partition`.
@@ -92,4 +93,32 @@ async fn a_slow_read_delays_no_other_request_of_the_group() {
         read = super::fetch(&groups, epoch) => panic!("the commit has waited for {read:?}"),
         code = commit(&groups, "m", epoch, 6) => assert_eq!(code, 0),
     }
+}
+
+/// `safety.md` 37.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_whose_heartbeats_wait_behind_its_commits_keeps_its_session() {
+    let (groups, _upstream) = start().await;
+    let settings =
+        [(Setting::SessionTimeout, Some(9_000)), (Setting::HeartbeatInterval, Some(3_000))];
+    let change = MetaCommand::SetGroupConfig { group: "g".into(), settings: settings.into() };
+    groups.node.change_metadata(change).await.expect("valid settings");
+    let epoch = join(&groups).await;
+    // Its session starts later. It commits too, but nothing waits behind its commits.
+    let other = ConsumerGroupHeartbeatRequest {
+        member_id: "n".into(),
+        subscribed_topic_names: Some(vec!["other".into()]),
+        ..heartbeat(0)
+    };
+    let other_epoch = call(&groups, 1, &other).await.member_epoch;
+    let connection = Arc::new(Heartbeats::default());
+    connection.note_backlog(true);
+    eventually_async("the other member has expired", async || {
+        let has_expired = commit(&groups, "n", other_epoch, 1).await == UNKNOWN_MEMBER_ID;
+        let response = call_on(&groups, &connection, None, 9, &commit_request("m", epoch, 2)).await;
+        assert_ne!(response.topics[0].partitions[0].error_code, UNKNOWN_MEMBER_ID);
+        has_expired
+    })
+    .await;
+    assert_eq!(commit(&groups, "m", epoch, 3).await, 0);
 }
