@@ -19,6 +19,9 @@ def match_client_bug(group: Group, finding: Finding) -> str | None:
     is_stuck = group.case.fault == "reads-cut" and group.awaiting_offsets - group.closed
     if client == "librdkafka" and is_stuck and finding.kind in ("stall", "overlap"):
         return "librdkafka-abandoned-read"
+    # After NOT_COORDINATOR, the client rejoins and reads its offsets again without a pause.
+    if (client, group.case.fault, finding.kind) == ("kafkajs", "reads-misdirected", "spin"):
+        return "kafkajs-rejoin-without-pause"
     if not read:
         return None
     if finding.kind != "stray read":
