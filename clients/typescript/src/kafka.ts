@@ -74,7 +74,7 @@ export async function consume<R extends { offset: string | number }>(
   }
   const consumption = new Consumption(handle as Handle, options, (topics, sink) =>
     assigns
-      ? new RdKafkaReader(consumer as RdKafka<R>, topics, sink)
+      ? new RdKafkaReader(consumer as Required<RdKafka<R>>, topics, sink)
       : new KafkaJsReader(consumer as KafkaJs<R>, sink),
   );
   await consumption.run();

@@ -42,9 +42,14 @@ interface Metadata {
 
 /** `KafkaConsumer` of @confluentinc/kafka-javascript and node-rdkafka. */
 export interface RdKafka<R> {
-  incrementalAssign(partitions: Offset[]): unknown;
-  incrementalUnassign(partitions: Place[]): unknown;
+  // Confluent's client has these two methods, but does not declare them.
+  incrementalAssign?(partitions: Offset[]): unknown;
+  incrementalUnassign?(partitions: Place[]): unknown;
+  // TypeScript pairs overloads from the last one, so it needs all three to infer `R`.
   consume(count: number, done: Done<R[]>): void;
+  // eslint-disable-next-line @typescript-eslint/unified-signatures
+  consume(done: Done<R[]>): void;
+  consume(): void;
   getMetadata(options: { topic: string; timeout: number }, done: Done<Metadata>): unknown;
   committed(partitions: Place[], timeout: number, done: Done<Offset[]>): unknown;
   offsetsForTimes(partitions: Offset[], timeout: number, done: Done<Offset[]>): unknown;
@@ -81,7 +86,7 @@ export class RdKafkaReader<R extends { offset: string | number }> implements Rea
   readonly #ends = new Lookup((places) => this.#offsetsAt(LATEST, places));
 
   constructor(
-    private readonly consumer: RdKafka<R>,
+    private readonly consumer: Required<RdKafka<R>>,
     private readonly topics: string[],
     private readonly sink: Sink,
   ) {}
