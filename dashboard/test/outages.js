@@ -41,7 +41,7 @@ async function loseNodesInTurn(browser, t) {
   await heading('Can another node fail? No.');
   signal('SIGCONT', 1);
   await heading('Can another node fail? Yes.');
-  assert.equal(await notice.count(), 0);
+  await notice.waitFor({ ...WAIT, state: 'detached' });
 }
 
 async function restartOthers(browser, t) {
