@@ -91,7 +91,7 @@ function handler(member, label, sink) {
     let [count, isRegistered, committed, used] = [prepared, false, 0, time()];
     let commitAt = performance.now() + Number(o['commit-every-ms']);
     let failedCheck = false;
-    // The process can have been suspended beyond the lease since the grant.
+    // The lease may have expired since the grant, if the process was suspended.
     guard.check();
     log('grant', used, label, guard, token);
     try {

@@ -87,7 +87,7 @@ func (w *worker) prepare(ctx context.Context, u *baton.Upcoming) (int64, error) 
 func (w *worker) work(ctx context.Context, g *baton.Guard, count int64) error {
 	used, isRegistered, committed := clock.Now(), false, int64(0)
 	commitAt := used + millis(commitEveryMs)
-	// The process can have been suspended beyond the lease since the grant.
+	// The lease may have expired since the grant, if the process was suspended.
 	if _, err := g.Check(); err != nil {
 		return err
 	}

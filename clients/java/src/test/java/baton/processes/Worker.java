@@ -121,7 +121,7 @@ public final class Worker implements WarmHandler<Long> {
     boolean isRegistered = false;
     AtomicLong used = new AtomicLong(time());
     long commitAt = time() + millis("commit-every-ms").toNanos();
-    // The process can have been suspended beyond the lease since the grant.
+    // The lease may have expired since the grant, if the process was suspended.
     log("grant", used, label, guard, guard.check());
     try {
       do {
