@@ -250,6 +250,8 @@ const NOTES: &str = "\
   set `retries` high enough to outlast an outage. The tests use 30.
 - **@platformatic/kafka** starts a partition from `fallbackMode` if it gains the partition during a
   Metadata request, before it has read the committed offset. This also happens without Baton.
+- **@platformatic/kafka**, classic protocol: if lost connections delay a commit until its partition
+  has moved, the stream ends with an error. This also happens without Baton. Start a new consumer.
 - **@platformatic/kafka:** if its last commit fails, `close` fails too, and the member stays in its
   group. Call `close` again.
 - **@platformatic/kafka**, one port per broker: a transactional producer can retry a lost node

@@ -153,8 +153,13 @@ const clients = {
   },
   'platformatic-kafka': {
     start: startPlatformatic,
-    // The client fetches without an offset if it gains a partition during a Metadata request.
-    mayRestart: (error) => error.message.includes('Cannot mix BigInt'),
+    mayRestart: (error) =>
+      // The client fetches without an offset if it gains a partition during a Metadata request.
+      error.message.includes('Cannot mix BigInt') ||
+      // It ends its stream if lost connections have delayed a commit until after a rebalance.
+      (error.message.startsWith('commit failed') &&
+        error.findBy('code', 'PLT_KFK_NETWORK') &&
+        error.findBy('apiId', 'ILLEGAL_GENERATION')),
   },
 };
 const members = new Map();
