@@ -186,14 +186,16 @@ impl Checkup {
     fn doubts(&self, group: &Group) -> BTreeMap<MemberId, Doubt> {
         let health = &self.health;
         let works = |m: &Member| health.works(group, m);
-        let mut doubts = BTreeMap::new();
-        for (p, stall) in health.failures(group) {
-            let id = &stall.member;
-            let counts = !stall.is_widespread && stall.evidence == Evidence::Reported;
-            if counts && group.targets(id, p) && group.members.get(id).is_some_and(|m| !works(m)) {
-                doubts.insert(id.clone(), Doubt::Broken);
-            }
-        }
+        let own_failures = health.failures(group).filter(|(p, stall)| {
+            !stall.is_widespread
+                && stall.evidence == Evidence::Reported
+                && group.targets(&stall.member, p)
+        });
+        // `works` can visit all of a member's partitions, so it is called once per member.
+        let failing: BTreeSet<&MemberId> = own_failures.map(|(_, stall)| &stall.member).collect();
+        let broken =
+            failing.into_iter().filter(|id| group.members.get(id).is_some_and(|m| !works(m)));
+        let mut doubts: BTreeMap<_, _> = broken.map(|id| (id.clone(), Doubt::Broken)).collect();
         // Unlike stalls, give-ups survive a recovery and a change of leader, so they must also
         // serve as evidence that a partition has failed elsewhere. For example, A and B both give
         // up `acme`, which then recovers. B is a witness for A, provided that B has a working

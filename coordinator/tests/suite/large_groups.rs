@@ -197,3 +197,22 @@ fn holds_end_in_several_entries() {
     let released: Vec<usize> = w.log[before..].iter().map(released).collect();
     assert!(released.iter().all(|n| *n <= STEP) && released.iter().sum::<usize>() == 95);
 }
+
+/// If the work grew with the square of the failures, this test would exceed its time limit.
+#[test]
+fn a_group_is_described_and_assigned_while_all_its_partitions_fail() {
+    const PARTITIONS: i32 = 20_000;
+    let mut w = ShardHarness::new(&[("t", PARTITIONS)]);
+    let (mut a, mut b) = (HttpMember::new("a", &["t"]), HttpMember::new("b", &["t"]));
+    w.join(&mut a);
+    w.settle(&mut [&mut a]);
+    let (partitions, error) = ((0..PARTITIONS).collect(), Some("no database".into()));
+    let stalled = vec![StallReport { topic: "t".into(), partitions, error }];
+    w.heartbeat(Heartbeat { stalled, ..a.heartbeat_request() }).unwrap();
+    let Ok(Response::Group(view)) = w.request(Command::Describe) else { panic!() };
+    assert_eq!(view.health.failing, PARTITIONS as u64);
+    assert_eq!(view.health.failing_members, [a.id]);
+    w.advance(200);
+    w.join(&mut b);
+    assert!(!w.group().target[&b.id].is_empty());
+}

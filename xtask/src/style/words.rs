@@ -15,7 +15,7 @@ const GENERATED: &[&str] = &[
 
 /// The most words that each hand-written page may have, as `wc -w` counts them.
 pub const LIMITS: &[(&str, usize)] = &[
-    ("CHANGELOG.md", 2_641),
+    ("CHANGELOG.md", 2_650),
     ("CONTRIBUTING.md", 915),
     ("README.md", 1_060),
     ("docs/README.md", 290),
@@ -24,7 +24,7 @@ pub const LIMITS: &[(&str, usize)] = &[
     ("docs/concepts/outages.md", 1_220),
     ("docs/getting-started/first-worker.md", 540),
     ("docs/getting-started/install.md", 410),
-    ("docs/getting-started/rebalance.md", 340),
+    ("docs/getting-started/rebalance.md", 336),
     ("docs/internals/adr/001-log-not-in-sled.md", 265),
     ("docs/internals/adr/002-openraft.md", 395),
     ("docs/internals/adr/003-mimalloc.md", 195),
@@ -41,10 +41,10 @@ pub const LIMITS: &[(&str, usize)] = &[
     ("docs/internals/testing.md", 1_655),
     ("docs/kafka/addresses.md", 640),
     ("docs/kafka/authentication.md", 775),
-    ("docs/kafka/connect.md", 630),
+    ("docs/kafka/connect.md", 626),
     ("docs/kafka/gateway.md", 1_390),
     ("docs/kafka/groups.md", 875),
-    ("docs/kafka/lag.md", 430),
+    ("docs/kafka/lag.md", 429),
     ("docs/kafka/limits.md", 660),
     ("docs/kafka/load.md", 420),
     ("docs/kafka/migrate.md", 595),
