@@ -116,7 +116,8 @@ def install_node(folder):
     (folder / "package.json").write_text("{}")
     package = next(folder.glob("baton-client-*.tgz"))
     run("npm", "install", "--no-audit", "--no-fund", package, "pg", "kafkajs", cwd=folder)
-    for name in built_native_clients():
+    # `npm run soak` may build them only after this installation.
+    for name in NATIVE_NODE_CLIENTS:
         link = folder / "node_modules" / name
         link.parent.mkdir(exist_ok=True)
         link.symlink_to(source / "node_modules" / name)
