@@ -41,7 +41,7 @@ jobs:
       - run: git config --global --add safe.directory '*'
       - run: rustup component add clippy
       - run: apt-get update && apt-get install -y libfaketime nginx haproxy prometheus
-      - run: apt-get install -y openjdk-17-jre-headless
+      - run: apt-get install -y mariadb-server openjdk-17-jre-headless
       - run: . .ci/tools && cargo xtask soak rotation
         shell: bash
         env:

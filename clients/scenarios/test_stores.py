@@ -52,6 +52,8 @@ def redis_store(store):
 
 
 def mysql_store(store, tmp_path, fence):
+    if shutil.which("mariadbd") is None:
+        skip("the fence for MySQL is not tested, it needs mariadbd")
     pymysql = pytest.importorskip("pymysql")
     data = tmp_path / "data"
     options = ["--no-defaults", f"--datadir={data}", "--user=root"]

@@ -193,6 +193,8 @@ def test_a_frozen_worker_is_not_removed(group: Group, library: str) -> None:
 @for_soak
 @pytest.mark.packages(*(library.package for library in LIBRARIES.values()))
 def test_rebalances_remove_nobody(group: Group) -> None:
+    # Enough for two workers of each library, and one more.
+    group.server.declare(group.name, 3 * len(LIBRARIES))
     group.server.set_session(group.name, 60_000)
     nodes = group.nodes()
     for library in LIBRARIES:
