@@ -27,6 +27,14 @@ REPLACEMENTS: dict[str, dict[str, list[tuple[str, str]]]] = {
             ("<version>3.5.2", "<version>3.7.0"),
         ],
         "scenarios/workers/go/go.mod": [("go 1.22", "go 1.27")],
+        # Python 3.15 warns about event loop policies, and the test expects an empty log.
+        "scenarios/test_python_programs.py": [
+            (
+                "import asyncio, uvloop;",
+                "import asyncio, uvloop, warnings;"
+                " warnings.filterwarnings('ignore', '.*set_event_loop_policy');",
+            ),
+        ],
         # A member has no guard lookups any more. The list of guards and `owns` replace them.
         "go/member_test.go": [
             (
