@@ -18,11 +18,11 @@ def find_rust_key_guard(key: str) -> tuple[str, str]:
 # For each release and each file in `clients/`, pairs of an exact text and its replacement.
 REPLACEMENTS: dict[str, dict[str, list[tuple[str, str]]]] = {
     "0.8.0": {
-        # 0.9.0 has raised the minimum versions.
+        # The libraries require Go 1.27 and Java 25.
         "go/go.mod": [("go 1.22", "go 1.27")],
         "java/pom.xml": [
             ("<maven.compiler.release>17", "<maven.compiler.release>25"),
-            # Earlier versions of these plugins cannot read the modules of Java 25.
+            # Earlier versions of these plugins predate Java 25.
             ("<version>3.13.0", "<version>3.16.0"),
             ("<version>3.5.2", "<version>3.7.0"),
         ],
@@ -35,7 +35,7 @@ REPLACEMENTS: dict[str, dict[str, list[tuple[str, str]]]] = {
                 " warnings.filterwarnings('ignore', '.*set_event_loop_policy');",
             ),
         ],
-        # A member has no guard lookups any more. The list of guards and `owns` replace them.
+        # A member has no guard lookups since 0.9.0. The list of guards and `owns` replace them.
         "go/member_test.go": [
             (
                 "second.Guard(old.Key()).Token() <= old.Token()",
