@@ -1,9 +1,10 @@
 //! The memory, disk space, cores and open files that the operating system allows this process.
 
 use baton_node::Usage;
+use mimalloc::sys::{mi_option_allow_thp, mi_option_purge_delay};
 use std::{
     cell::Cell,
-    ffi::{c_int, c_long},
+    ffi::c_long,
     fs,
     path::Path,
     time::{Duration, Instant},
@@ -94,17 +95,8 @@ fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     groups.lines().filter_map(limit).min()
 }
 
-// SAFETY: these are the signatures in mimalloc.h, and the calls have no preconditions.
-unsafe extern "C" {
-    safe fn mi_collect(force: bool);
-    safe fn mi_option_set_default(option: c_int, value: c_long);
-    #[cfg(test)]
-    safe fn mi_option_get(option: c_int) -> c_long;
-}
-
-/// `mi_option_purge_delay`: how long freed memory stays resident.
-const PURGE_DELAY_OPTION: c_int = 15;
-/// With mimalloc's default of a second, a series of large reads more than doubles a node's peak.
+/// How long freed memory stays resident. With mimalloc's default of a second, a series of large
+/// reads more than doubles a node's peak.
 const PURGE_DELAY_MS: c_long = 10;
 
 /// The runtime of a node. A long step of one shard occupies a thread and can block a second one on
@@ -116,8 +108,9 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     if cores < THREADS_MIN && std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(THREADS_MIN);
     }
-    // A default only, so that MIMALLOC_PURGE_DELAY still applies.
-    mi_option_set_default(PURGE_DELAY_OPTION, PURGE_DELAY_MS);
+    mimalloc::option_set(mi_option_purge_delay, PURGE_DELAY_MS);
+    // The process has no huge pages. Unless it is told so, mimalloc frees only whole ones.
+    mimalloc::option_set_enabled(mi_option_allow_thp, false);
     builder.on_thread_park(release_free_memory).enable_all().build()
 }
 
@@ -127,18 +120,13 @@ fn release_free_memory() {
     thread_local! { static RELEASED: Cell<Instant> = Cell::new(Instant::now()); }
     if RELEASED.get().elapsed() >= Duration::from_secs(2) {
         RELEASED.set(Instant::now());
-        mi_collect(false);
+        mimalloc::collect(false);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_option_has_the_default_of_the_purge_delay() {
-        assert_eq!(mi_option_get(PURGE_DELAY_OPTION), 1_000, "mimalloc has renumbered its options");
-    }
 
     #[test]
     fn connections_leave_files_for_the_log() {
