@@ -1,5 +1,6 @@
 //! What nodes send to each other outside Raft.
 
+pub mod bulk;
 pub mod offsets;
 pub mod peer;
 pub mod queries;

@@ -5,7 +5,7 @@
 //! upgrade (`safety.md` 27).
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::{cell::Cell, fmt};
+use std::{cell::Cell, fmt, io::Read};
 
 /// A version of record kinds, replay rules and encoding. A cluster raises it once every node
 /// supports the next one, and never lowers it.
@@ -102,6 +102,18 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(FeatureLevel, T), St
         bytes.split_first_chunk::<2>().ok_or("it is shorter than its feature level")?;
     let level = FeatureLevel(u16::from_be_bytes(*level));
     Ok((level, level.decode_body(body)?))
+}
+
+/// Like [`decode`], for bytes that need not all stay in memory. It cannot read level 1.
+pub fn decode_from<T: DeserializeOwned>(mut source: impl Read) -> Option<T> {
+    let mut level = [0; 2];
+    source.read_exact(&mut level).ok()?;
+    let level = FeatureLevel(u16::from_be_bytes(level));
+    if level == FeatureLevel(1) || !level.is_supported() {
+        return None;
+    }
+    CURRENT.set(level);
+    rmp_serde::from_read(source).ok()
 }
 
 thread_local! {

@@ -4,7 +4,10 @@
 //! (`safety.md` 5), and the receiver never forwards it again. Only a large read may be sent twice.
 
 use crate::{
-    messages::peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
+    messages::{
+        bulk,
+        peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
+    },
     read_budget::is_in_large_read,
     state::inner::Inner,
 };
@@ -64,16 +67,23 @@ pub async fn exchange(
         }
         PeerError::OutcomeUnknown(_) => PeerCallError::OutcomeUnknown(format!("node {to}: {e}")),
     })?;
-    match decode(&bytes).map(|(_, response)| response) {
-        Some(PeerResponse::Pong(mut status)) => {
+    let response = match delivery {
+        Delivery::Bulk => bulk::decode(bytes),
+        _ => decode_response(&bytes),
+    };
+    response.ok_or_else(|| {
+        PeerCallError::OutcomeUnknown(format!("this version cannot read the response of node {to}"))
+    })
+}
+
+fn decode_response(bytes: &[u8]) -> Option<PeerResponse> {
+    match decode(bytes)?.1 {
+        PeerResponse::Pong(mut status) => {
             let message = PeerResponse::Pong(status.clone());
-            read_rest(&mut status, &message, &bytes);
-            Ok(PeerResponse::Pong(status))
+            read_rest(&mut status, &message, bytes);
+            Some(PeerResponse::Pong(status))
         }
-        Some(response) => Ok(response),
-        None => Err(PeerCallError::OutcomeUnknown(format!(
-            "this version cannot read the response of node {to}"
-        ))),
+        response => Some(response),
     }
 }
 
