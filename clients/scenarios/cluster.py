@@ -7,6 +7,7 @@ import subprocess
 import urllib.request
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 from testkit import WITH_PARENT, baton_path, wait_until
 
@@ -91,6 +92,10 @@ class Server:
         except OSError:
             return None
 
+    def get(self, path: str) -> Any:
+        """Retries until the read succeeds, because a busy node refuses reads."""
+        return wait_until(lambda: self.call("GET", path))
+
     def declare(self, topic, partitions):
         wait_until(lambda: self.call("PUT", f"/v1/topics/{topic}", {"partitions": partitions}))
 
@@ -112,7 +117,7 @@ class Server:
         return health.get("failing", 0), health.get("loading", 0)
 
     def history(self, group, kind):
-        records = wait_until(lambda: self.call("GET", f"/v1/groups/{group}/history"))["records"]
+        records = self.get(f"/v1/groups/{group}/history")["records"]
         return [record for record in records if record["kind"] == kind]
 
     def shorten_sessions(self, group):

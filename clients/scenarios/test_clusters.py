@@ -27,7 +27,7 @@ def own(server: Server) -> Iterator[Node]:
 
 
 def cluster_id(server):
-    return server.call("GET", "/v1/cluster")["cluster_id"]
+    return server.get("/v1/cluster")["cluster_id"]
 
 
 def test_a_worker_follows_only_most_addresses_and_only_without_a_lease(server, other, worker, name):

@@ -89,7 +89,7 @@ def test_the_release_waits_for_blocking_work(server, worker, name):
     first = worker("blocking")
     first.wait_for("start")
     second = worker("loop")
-    wait_until(lambda: len(server.call("GET", f"/v1/groups/{name}")["members"]) == 2)
+    wait_until(lambda: len(server.get(f"/v1/groups/{name}")["members"]) == 2)
     first.signal(signal.SIGTERM)
     # Twenty turns of a worker in another group: a confirmed release would be through by now.
     worker("loop", GROUP=f"{name}-clock").wait_for("use", 20)

@@ -101,7 +101,7 @@ def test_a_loss_has_no_grace_period(server, start, name):
     process = start("java", ["Grace.jar"], GROUP=name, GRACE_MS=600_000)
     process.wait_for("start")
     process.signal(signal.SIGSTOP)
-    wait_until(lambda: not server.call("GET", f"/v1/groups/{name}/keys")["items"][0]["member_id"])
+    wait_until(lambda: not server.get(f"/v1/groups/{name}/keys")["items"][0]["member_id"])
     process.signal(signal.SIGCONT)
     process.wait_for("interrupted")
 

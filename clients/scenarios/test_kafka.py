@@ -54,7 +54,7 @@ def store(server: Server, group: str, topic: str, commits: dict[int, tuple[int, 
 
 
 def stored(server: Server, group: str) -> dict[int, tuple[int, str]]:
-    found = wait_until(lambda: server.call("GET", f"/v1/groups/{group}/offsets"))["offsets"]
+    found = server.get(f"/v1/groups/{group}/offsets")["offsets"]
     return {entry["partition"]: (entry["offset"], entry["metadata"]) for entry in found}
 
 

@@ -101,7 +101,7 @@ def test_a_key_reaches_its_pool_with_its_value_and_restarts_with_a_new_one(
     first, second = (int(token) for _, token in eu.events("start"))
     assert first < second and len(eu.events("end")) == 1
     assert [words[3] for words in plain.wait_for("prepare")] == ["bolt"]
-    acme = server.call("GET", f"/v1/groups/{name}/keys")["items"][0]
+    acme = server.get(f"/v1/groups/{name}/keys")["items"][0]
     assert (acme["pool"], acme["weight"]) == ("eu", 2)
 
     patch(server, name, add=[{"key": "acme", "pool": "default"}])
@@ -122,13 +122,13 @@ def test_a_key_that_returns_is_restored_unless_it_is_to_start_fresh(
     process = change(f"{group}:{call}" for call, group in groups.items())
     assert set(outcomes(process, len(calls)).values()) == {"ok"}
     for call, group in groups.items():
-        key = server.call("GET", f"/v1/groups/{group}/keys")["items"][0]
+        key = server.get(f"/v1/groups/{group}/keys")["items"][0]
         expected = (None, 1, False) if "fresh" in call else (7, 3, True)
         assert (key["offset"], key["weight"], "suspended" in key) == expected, call
 
 
 def has_acme(server: Server, group: str) -> bool:
-    items = wait_until(lambda: server.call("GET", f"/v1/groups/{group}/keys"))["items"]
+    items = server.get(f"/v1/groups/{group}/keys")["items"]
     return any(item["key"] == "acme" for item in items)
 
 

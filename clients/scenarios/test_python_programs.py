@@ -63,7 +63,7 @@ def test_members_work_and_leave_when_the_program_exits(server, program, name, fi
     process.create("finish")
     assert process.process.wait(60) == 0 and process.log == ""
     assert process.events("loop") == [["None"]]
-    assert server.call("GET", f"/v1/groups/{name}")["members"] == []
+    assert server.get(f"/v1/groups/{name}")["members"] == []
     assert 7 in server.offsets(name).values()
 
 
@@ -97,7 +97,7 @@ def test_the_lease_is_renewed_while_the_program_is_blocked(server, program, name
     server.set_session(clock, 7_000)
     join = {"member_epoch": 0, "incarnation": f"{1:032x}", "subscribed_topics": [name], "owned": []}
     assert server.call("POST", f"/v1/groups/{clock}/members/m/heartbeat", join)
-    wait_until(lambda: server.call("GET", f"/v1/groups/{clock}")["members"] == [])
+    wait_until(lambda: server.get(f"/v1/groups/{clock}")["members"] == [])
     process.create("finish")
     assert process.wait_for("owns") == [["2", "True"]]
 

@@ -40,7 +40,7 @@ def test_a_router_leaves_a_faulty_node(server, start, counters, name, tmp_path, 
 
     def reaches_the_owner():
         assert caller.process.poll() is None
-        (key,) = wait_until(lambda: server.call("GET", f"/v1/groups/{name}/keys"))["items"]
+        (key,) = server.get(f"/v1/groups/{name}/keys")["items"]
         last = json.loads(caller.output.rpartition("\n")[2] or "{}")
         return key["member_id"] and last.get("token") == key["token"]
 
@@ -103,7 +103,7 @@ def test_a_router_with_a_rejected_token_backs_off(
 def test_the_polls_of_released_routers_fit_into_15_seconds(server, name):
     server.set_keys(name, ["acme"])
     path = f"/v1/groups/{name}/routes"
-    since = wait_until(lambda: server.call("GET", path))["revision"]
+    since = server.get(path)["revision"]
     url = f"http://{server.address}{path}?since={since}&wait_ms=20000"
     with urllib.request.urlopen(url, timeout=15) as response:
         assert json.load(response)["routes"] == []
