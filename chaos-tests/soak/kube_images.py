@@ -26,9 +26,13 @@ def extract_binary(image: Path, binary: Path) -> None:
 def build_image(tag: str, programs: dict[str, Path], folder: Path) -> Path:
     """Writes an image with these programs in /usr/bin, and any libraries that they need."""
     linked = subprocess.run(["ldd", *programs.values()], capture_output=True, text=True).stdout
+    libraries = sorted(set(re.findall(r"(/\S+) \(0x", linked)))
+    # The image has no ld.so.cache, and a library can be outside the default directories.
+    search_path = ":".join(sorted({str(Path(library).parent) for library in libraries}))
+    environment = ["PATH=/usr/bin", f"LD_LIBRARY_PATH={search_path}"]
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w", dereference=True) as files:
-        for library in sorted(set(re.findall(r"(/\S+) \(0x", linked))):
+        for library in libraries:
             files.add(library)
         for name, program in programs.items():
             files.add(program, f"usr/bin/{name}")
@@ -36,7 +40,7 @@ def build_image(tag: str, programs: dict[str, Path], folder: Path) -> Path:
     config = {
         "os": "linux",
         "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
-        "config": {"Entrypoint": ["/usr/bin/baton"], "Env": ["PATH=/usr/bin"]},
+        "config": {"Entrypoint": ["/usr/bin/baton"], "Env": environment},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]},
     }
     manifest = [{"Config": "config.json", "RepoTags": [tag], "Layers": ["layer.tar"]}]
