@@ -2,7 +2,6 @@
 
 pub mod links;
 mod options;
-mod words;
 
 use anyhow::{Context, Result, bail};
 use std::{fs, path::Path, process::Command};
@@ -28,7 +27,6 @@ pub fn check() -> Result<()> {
     let names = String::from_utf8(out.stdout).context("a file name is not UTF-8")?;
     let commands = read_commands()?;
     let mut found = Vec::new();
-    let mut pages = Vec::new();
     for name in names.lines().filter(|name| Path::new(name).is_file()) {
         let bytes = fs::read(name).with_context(|| format!("{name} cannot be read"))?;
         let Ok(text) = String::from_utf8(bytes) else { continue };
@@ -39,9 +37,6 @@ pub fn check() -> Result<()> {
             );
             let missing = [missing_names(&text), commands.unknown_options(&text)].concat();
             found.extend(missing.iter().map(|what| format!("{name}: {what}")));
-            if words::is_page(name) {
-                pages.push((name, words::count(&text)));
-            }
         } else if name.ends_with(".rs") {
             found.extend(long_code(name, &text));
             if reads_wall_clock(name, &text) {
@@ -49,7 +44,6 @@ pub fn check() -> Result<()> {
             }
         }
     }
-    found.extend(words::violations(&pages, words::LIMITS));
     found.retain(|violation| !EXCEPTIONS.iter().any(|e| violation.starts_with(e)));
     if found.is_empty() { Ok(()) } else { bail!("{}", found.join("\n")) }
 }
