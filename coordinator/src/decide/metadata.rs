@@ -80,6 +80,14 @@ pub fn refresh_metadata(draft: &mut Draft, group: &GroupId, bump: Bump<'_>) {
     }
 }
 
+/// Drops the deleted topics that an empty group still records, because its last member left under
+/// a leader with older metadata. An offset for a new topic of the same name would get the old id.
+pub fn forget_deleted_topics(draft: &mut Draft) {
+    if draft.group().is_some_and(|group| !group.is_streams()) {
+        refresh_topics(draft, Bump::If(&BTreeSet::new()));
+    }
+}
+
 /// Returns the cause of a new target, if the settings contain one.
 fn refresh_settings(draft: &mut Draft, group: &GroupId) -> Option<String> {
     let config = draft.context.metadata.config_of(group);

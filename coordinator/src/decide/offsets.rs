@@ -2,7 +2,7 @@
 //! need an empty group or a suspended key (`safety.md` 17). Each protocol checks the commits
 //! of its own members.
 
-use super::{errors::*, topics::*};
+use super::{errors::*, metadata::forget_deleted_topics, topics::*};
 use crate::{
     command::*,
     draft::Draft,
@@ -70,6 +70,7 @@ pub fn commit_to_empty_group(
     require_current_metadata(draft)?;
     if offsets.is_empty() || !offsets.iter().all(|o| is_parked(draft, &o.partition)) {
         require_empty(draft)?;
+        forget_deleted_topics(draft);
     }
     Ok(Response::Committed(put_without_token(draft, offsets, create)))
 }
@@ -254,14 +255,9 @@ pub fn delete(
 }
 
 /// The id of a topic and the metadata revision that it comes from. The recorded metadata of the
-/// group takes precedence over the image, unless no member is left to keep it up to date.
+/// group takes precedence over the image.
 pub fn topic_id(draft: &Draft, group: &Group, topic: &TopicName) -> Option<(u128, u64)> {
     let image = draft.context.metadata;
     let recorded = group.topics.get(topic).map(|t| (t.id, group.metadata_revision));
-    let current = || image.topics.get(topic).map(|t| (t.id, image.revision));
-    if group.members_count() == 0 && group.holds.is_empty() && !draft.image_is_behind() {
-        current().or(recorded)
-    } else {
-        recorded.or_else(current)
-    }
+    recorded.or_else(|| image.topics.get(topic).map(|t| (t.id, image.revision)))
 }

@@ -229,10 +229,9 @@ fn request_is_refused_until_the_leader_has_its_minimum_metadata_revision() {
 }
 
 /// The last member leaves under a leader that lacks the group's metadata, so the group keeps its
-/// record of the topic.
-#[test]
-fn offset_of_a_recreated_topic_stays_although_the_empty_group_recorded_the_old_topic() {
-    let mut w = ShardHarness::new(&[]);
+/// record of topic t. The topic is then recreated, and an administrator sets its offset to 7.
+fn set_offset_in_a_group_that_outlived_its_topic() -> ShardHarness {
+    let mut w = ShardHarness::new(&[("u", 1)]);
     let old = w.metadata.clone();
     w.declare("t", 1);
     let mut a = HttpMember::new("a", &["t"]);
@@ -243,8 +242,44 @@ fn offset_of_a_recreated_topic_stays_although_the_empty_group_recorded_the_old_t
     w.declare("t", 1);
     assert_ne!(w.group().topics[&"t".into()].id, w.metadata.topics[&"t".into()].id);
     w.request(admin_commit("t", 0, 7)).expect("the group is empty");
-    w.join(&mut HttpMember::new("b", &["t"]));
-    assert_eq!(w.group().offsets.get(&Partition::new("t", 0)).map(|o| o.offset), Some(7));
+    w
+}
+
+fn offset_of_t(w: &ShardHarness) -> Option<(i64, u128)> {
+    w.group().offsets.get(&Partition::new("t", 0)).map(|stored| (stored.offset, stored.topic_id))
+}
+
+#[test]
+fn empty_group_forgets_a_deleted_topic_before_it_stores_an_offset_of_its_successor() {
+    let w = set_offset_in_a_group_that_outlived_its_topic();
+    assert_eq!(w.group().topics.get(&"t".into()), None);
+}
+
+#[test]
+fn offset_of_a_recreated_topic_stays_whatever_uses_the_group_next() {
+    let uses: [fn(&mut ShardHarness); 7] = [
+        |w| drop(w.join(&mut HttpMember::new("b", &["t"]))),
+        |w| drop(w.join(&mut HttpMember::new("b", &["u"]))),
+        |w| {
+            let join = HttpMember::new("b", &[]).join_request();
+            w.heartbeat(Heartbeat { subscribed_regex: Some("t".into()), ..join }).unwrap();
+        },
+        |w| w.join_kafka(&mut KafkaMember::new("b", &["t"])),
+        |w| w.join_kafka(&mut KafkaMember::new("b", &[])),
+        |w| _ = w.start_join(&mut ClassicClient::consumer(1)),
+        |w| w.lead_with_older_metadata(w.metadata.clone()),
+    ];
+    for (case, use_group) in uses.iter().enumerate() {
+        let mut w = set_offset_in_a_group_that_outlived_its_topic();
+        let expected = Some((7, w.metadata.topics[&"t".into()].id));
+        use_group(&mut w);
+        assert_eq!(offset_of_t(&w), expected, "case {case}");
+        w.advance(3_600_000);
+        assert_eq!(offset_of_t(&w), expected, "case {case}, after the sweeps");
+        w.delete_topic("t");
+        w.declare("t", 1);
+        assert_eq!(offset_of_t(&w), None, "case {case}, after another recreation");
+    }
 }
 
 /// Rule 13. The group records no topic that has no subscribers, so it misses this deletion. The
