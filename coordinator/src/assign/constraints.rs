@@ -85,8 +85,10 @@ impl<'a> Constraints<'a> {
         let would_get_strikes = doubt == Some(&Doubt::Probation)
             && self.failure(partition).is_some_and(|x| x.is_widespread);
         let has_given_up = !self.input.accepts(id, partition) && owner != Some(id);
-        // A move that can wait is harmless, and shows when the member has recovered.
-        let would_fail = owner.is_none() && self.findings.idle.contains(id)
+        // A move that can wait is harmless, and shows when the member has recovered. Once it has
+        // begun it continues, or frequent targets would call off every such move.
+        let is_arriving = || g.targets(id, partition) && self.failure(partition).is_none();
+        let would_fail = owner.is_none() && self.findings.idle.contains(id) && !is_arriving()
             || has_given_up && self.failure(partition).is_some_and(|x| x.has_had_turn(id));
         if is_unsafe || would_get_strikes {
             Access::Unsafe

@@ -4,6 +4,7 @@ use crate::{common::*, diagnostics::describe, statements::states};
 use baton_coordinator::types::{keys::*, upcoming::Profile};
 
 /// Workers that give a key up as soon as it fails.
+#[derive(Clone)]
 struct Workers {
     w: ShardHarness,
     all: Vec<HttpMember>,
@@ -121,9 +122,14 @@ fn a_few_flapping_keys_hold_up_neither_drains_nor_a_new_worker() {
             g.drain(worker, false);
             g.run_with_flapping_keys(15);
         }
-        g.join();
-        // About 40 keys have not run long enough to count as recovered. The others are balanced.
-        g.flap_until(|shares| shares[3] >= 18);
+        // At some of these moments, the first keys that the new worker gets are all offline.
+        for _ in 0..4 {
+            let mut joined = g.clone();
+            joined.join();
+            // About 40 keys have not run long enough to count as recovered. The others are balanced.
+            joined.flap_until(|shares| shares[3] >= 18);
+            g.run_with_flapping_keys(1);
+        }
     }
 }
 
