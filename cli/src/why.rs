@@ -392,8 +392,8 @@ fn revocations(g: &GroupView) -> Vec<String> {
             );
             if let Some(waiting) = blocked.get(member) {
                 text += &format!(
-                    "\n  Without an owner until then: {}. {member} is the next owner, and receives \
-                     nothing while it is releasing.",
+                    "\n  Without an owner until then: {}. {member} is the next owner, and has to \
+                     finish releasing first.",
                     waiting.describe()
                 );
             }

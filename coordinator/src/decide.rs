@@ -259,6 +259,7 @@ pub fn decide_timer(draft: &mut Draft, group: &GroupId, timer: &Timer) {
             });
             target::update_target(draft)
         }
+        Timer::ContinueMoves => target::continue_moves(draft),
         Timer::CheckRoom => assign_withheld(draft, group),
         Timer::Refresh => refresh_group(draft, group),
         Timer::ExpireTombstones(expired) => tombstones::expire(draft, expired),

@@ -6,9 +6,11 @@
 //! 2. [`reconcile`] grants a partition only if the owner map has no entry for it.
 //!
 //! Let T be the member's target among the topics that it subscribes to, and A its assigned
-//! partitions. A step revokes A − T. When nothing is left to revoke, a step grants the partitions
-//! of T − A that are free. While some of them are not, the member is in state
-//! `UnreleasedPartitions`.
+//! partitions. A step of an HTTP member revokes A − T, and grants the partitions of T − A that are
+//! free. A release thus holds back no other partition. It is never cancelled either: a pending
+//! partition that returns to T is granted in the step that releases it.
+//!
+//! Kafka's members follow Kafka's rule instead, and get nothing while they revoke (`consumer`).
 
 mod consumer;
 pub mod reports;
@@ -115,67 +117,98 @@ fn next_step(
     draft: &Draft,
 ) -> Option<Reconciled> {
     let target = ReachableTarget::of(group, id, member);
-    let revision = AssignmentRevision(draft.next_token(0));
-    let is_released = |p: &Partition| released.binary_search(p).is_ok();
-    // The member's other partitions do not wait for those that were taken.
-    let awaits = |p: &&Partition| !is_released(p) && member.taken(p).is_none();
-    let unconfirmed: Vec<&Partition> = member.pending.keys().filter(awaits).collect();
-    // Pending partitions that a newer target gives back to the member. It owns them again at once,
-    // under new tokens, so a late confirmation of the older revision frees nothing (KAFKA-16147,
-    // `safety.md` 15).
-    let may_return = |p: &Partition| target.contains(p) && !member.pending[p].is_outdated;
-    let given_back: Vec<(Partition, FencingToken)> = unconfirmed
+    // Nothing waits for the partitions that were taken.
+    let is_owed = |p: &&Partition| released.binary_search(p).is_err() && member.taken(p).is_none();
+    let owed: Vec<&Partition> = member.pending.keys().filter(is_owed).collect();
+    let unwanted = find_unwanted(group, member, &target);
+    let revoked = choose_revoked(group, member, &unwanted, !owed.is_empty(), draft);
+
+    // I21 maximum: the member may still be working on a partition that it owes.
+    let room = member.profile.room_beside(member.assigned.len() + owed.len());
+    let mut is_assigned = contains_in_order(member.assigned.keys());
+    let missing: Vec<&Partition> = target.iter().filter(|p| !is_assigned(p)).collect();
+    // I1 one-owner: a partition with an entry in the owner map is not free, unless this step
+    // releases it.
+    let is_free =
+        |p: &&Partition| !group.owners.contains_key(p) || released.binary_search(p).is_ok();
+    let granted: Vec<(Partition, FencingToken)> = missing
         .iter()
-        .filter(|p| may_return(p))
-        .take(draft.context.step_max)
-        .enumerate()
-        .map(|(i, p)| ((*p).clone(), FencingToken(draft.next_token(1 + i as u64))))
+        .copied()
+        .filter(is_free)
+        .take(room.min(draft.context.step_max))
+        .zip(1..)
+        .map(|(p, drawn)| (p.clone(), FencingToken(draft.next_token(drawn))))
         .collect();
-    let must_confirm = unconfirmed.iter().any(|p| !may_return(p));
+
+    // A member that confirms each partition separately is at the target once it knows all its
+    // revocations. Its removed keys do not count, or a busy group would never be stable.
+    let knows_all = member.statements().is_some() && revoked.len() == unwanted.len();
+    let is_revoking = |p: &&Partition| !(knows_all && group.is_removed_key(p));
+    let state = if owed.iter().chain(&unwanted).any(is_revoking) {
+        MemberState::UnrevokedPartitions
+    } else if granted.len() < missing.len() {
+        MemberState::UnreleasedPartitions
+    } else {
+        MemberState::Stable
+    };
+    let epoch = match member.epoch {
+        _ if knows_all || state != MemberState::UnrevokedPartitions => group.target_epoch,
+        // A static member that has just returned. Its first response must not contain epoch 0.
+        0 => group.target_epoch,
+        epoch if !owed.is_empty() || draft.context.continues => epoch,
+        epoch if member.state == state => (epoch + 1).min(group.target_epoch),
+        epoch => epoch,
+    };
+    let revision = match revoked.is_empty() && granted.is_empty() {
+        true => member.assignment_revision,
+        false => AssignmentRevision(draft.next_token(0)),
+    };
+    let unchanged = unchanged_step(id, member);
+    let step = Reconciled {
+        epoch,
+        previous_epoch: previous_epoch(member, epoch),
+        state,
+        revision,
+        released,
+        revoked,
+        granted,
+        ..unchanged.clone()
+    };
+    (step != unchanged).then_some(step)
+}
+
+/// The assigned partitions that the member must not keep.
+fn find_unwanted<'a>(
+    group: &Group,
+    member: &'a Member,
+    target: &ReachableTarget,
+) -> Vec<&'a Partition> {
     // A topic may have been deleted and created again while a static member was away.
     let older =
         |p: &Partition, x: &Grant| group.topics.get(&p.topic).is_some_and(|t| t.id != x.topic_id);
     let mut is_wanted = contains_in_order(target.iter());
-    // Further revocations wait until the member has confirmed the pending ones, except for the rest
-    // of a large one. A topic that it has subscribed to again may have been deleted meanwhile.
-    let may_revoke = !must_confirm || draft.context.continues || has_deleted_topic(group, member);
-    let mut revoked: Vec<Partition> = member
-        .assigned
-        .iter()
-        .filter(|_| may_revoke)
-        .filter(|(p, x)| !is_wanted(p) || older(p, x))
-        .map(|(p, _)| p.clone())
-        .collect();
-    if revoked.len() > draft.context.step_max && !has_deleted_topic(group, member) {
-        revoked.truncate(draft.context.step_max); // the rest follows in the next entry
-    }
-    // The epoch stays until the member has confirmed every revocation.
-    if must_confirm && revoked.is_empty() {
-        let revision = if given_back.is_empty() { member.assignment_revision } else { revision };
-        let step =
-            Reconciled { released, granted: given_back, revision, ..unchanged_step(id, member) };
-        return (!step.released.is_empty() || !step.granted.is_empty()).then_some(step);
-    }
-    if revoked.is_empty() {
-        return grant_free_partitions(group, id, member, released, &target, draft);
-    }
-    let epoch = match member.epoch {
-        // A static member that has just returned. Its first response must not contain epoch 0.
-        0 => group.target_epoch,
-        e if must_confirm || draft.context.continues => e,
-        e if member.state == MemberState::UnrevokedPartitions => (e + 1).min(group.target_epoch),
-        e => e,
-    };
-    Some(Reconciled {
-        epoch,
-        previous_epoch: previous_epoch(member, epoch),
-        state: MemberState::UnrevokedPartitions,
-        revision,
-        released,
-        revoked,
-        granted: given_back,
-        ..unchanged_step(id, member)
-    })
+    member.assigned.iter().filter(|(p, x)| !is_wanted(p) || older(p, x)).map(|(p, _)| p).collect()
+}
+
+/// The unwanted partitions that this step revokes. The rest of a large revocation follows in the
+/// next entry (`safety.md` 30).
+///
+/// A member without `obeys_taken` confirms only revisions that it has applied completely, which
+/// overlapping revocations could prevent indefinitely. While it owes a revocation, further ones wait.
+fn choose_revoked(
+    group: &Group,
+    member: &Member,
+    unwanted: &[&Partition],
+    owes: bool,
+    draft: &Draft,
+) -> Vec<Partition> {
+    let is_newest = |x: &Pending| x.revoked_at == member.assignment_revision;
+    let continues = draft.context.continues && member.pending.values().any(is_newest);
+    let must_wait = owes && member.statements().is_none() && !continues;
+    let limit = if must_wait { 0 } else { draft.context.step_max };
+    let exceeds_limit = unwanted.len() > limit && has_deleted_topic(group, member);
+    let count = if exceeds_limit { unwanted.len() } else { limit };
+    unwanted.iter().copied().take(count).cloned().collect()
 }
 
 /// Whether the member has partitions of a topic that was deleted. It gives them up all at once
@@ -187,57 +220,6 @@ fn has_deleted_topic(group: &Group, member: &Member) -> bool {
         Some(t) => t.id != id,
         // The group stores no metadata of topics without subscribers.
         None => group.members.values().any(|m| group.subscribes(m, topic)),
-    })
-}
-
-/// The member has nothing to revoke. It reaches the target epoch and receives every partition of
-/// its target that is free.
-fn grant_free_partitions(
-    group: &Group,
-    id: &MemberId,
-    member: &Member,
-    released: Vec<Partition>,
-    target: &ReachableTarget,
-    draft: &Draft,
-) -> Option<Reconciled> {
-    let (mut granted, mut unreleased) = (Vec::new(), false);
-    let is_released = |p: &Partition| released.binary_search(p).is_ok();
-    let mut is_assigned = contains_in_order(member.assigned.keys());
-    // During a pause the target may be that of a process with a higher maximum.
-    let max = member.profile.max_partitions.map_or(usize::MAX, |max| max as usize);
-    for p in target.iter().filter(|p| !is_assigned(p)) {
-        // I1 one-owner: a partition with an entry in the owner map is not free, unless this step
-        // releases it or it is pending at this member, and was not taken from it.
-        let returns = || member.pending.contains_key(p) && member.taken(p).is_none();
-        let free = !group.owners.contains_key(p) || is_released(p) || returns();
-        let free = free && (member.assigned.len() + granted.len() < max || returns());
-        if free && granted.len() == draft.context.step_max {
-            unreleased = true; // the rest follows in the next entry
-            break;
-        } else if free {
-            granted.push((p.clone(), FencingToken(draft.next_token(1 + granted.len() as u64))));
-        } else {
-            unreleased = true;
-        }
-    }
-    let state = if unreleased { MemberState::UnreleasedPartitions } else { MemberState::Stable };
-    let epoch = group.target_epoch;
-    if granted.is_empty() && released.is_empty() && state == member.state && epoch == member.epoch {
-        return None;
-    }
-    let revision = if granted.is_empty() {
-        member.assignment_revision
-    } else {
-        AssignmentRevision(draft.next_token(0))
-    };
-    Some(Reconciled {
-        epoch,
-        previous_epoch: previous_epoch(member, epoch),
-        state,
-        revision,
-        released,
-        granted,
-        ..unchanged_step(id, member)
     })
 }
 

@@ -28,6 +28,8 @@ pub enum Timer {
     LowerSession { member: MemberId, advertised_ms: u64 },
     /// The assignment interval has passed, or the metadata changed.
     Refresh,
+    /// The moves of a target that the limit on moves kept from being balanced are done.
+    ContinueMoves,
     /// The pause that ends at this time has lasted long enough.
     EndPause { until_ms: u64 },
     /// The session of a member of a classic group, or of an id that was assigned but not used yet.
@@ -122,6 +124,7 @@ impl Timer {
             | Timer::ReleaseTaken { .. }
             | Timer::LowerSession { .. }
             | Timer::Refresh
+            | Timer::ContinueMoves
             | Timer::EndPause { .. }
             | Timer::Sweep
             | Timer::Disconnected { .. }

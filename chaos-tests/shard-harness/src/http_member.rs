@@ -88,7 +88,7 @@ impl ShardHarness {
         m.apply(&v);
         v
     }
-    /// Sends heartbeats of all members until the group is stable.
+    /// Sends heartbeats of all members until the group is stable, and they have released everything.
     pub fn settle(&mut self, members: &mut [&mut HttpMember]) {
         for _ in 0..20 {
             self.advance(200);
@@ -96,11 +96,11 @@ impl ShardHarness {
                 self.renew(m);
             }
             let g = self.group();
-            if g.state() == GroupState::Stable
-                && members
-                    .iter()
-                    .all(|m| m.owned == g.members[&m.id].assigned.keys().cloned().collect())
-            {
+            let has_applied = |m: &&mut HttpMember| {
+                let stored = &g.members[&m.id];
+                stored.pending.is_empty() && m.owned.iter().eq(stored.assigned.keys())
+            };
+            if g.state() == GroupState::Stable && members.iter().all(has_applied) {
                 return;
             }
         }

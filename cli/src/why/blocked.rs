@@ -1,9 +1,9 @@
-//! Free partitions that wait because their next owner is releasing others. A member revokes before
-//! it is assigned anything (KIP-848).
+//! Free partitions that wait because their next owner is releasing others. A Kafka member revokes
+//! before it is assigned anything (KIP-848). An HTTP member waits only for room under its maximum.
 
 use super::{delay::Delay, held};
 use crate::{focus::Focus, output::add_partition, warm};
-use baton_api_types::{GroupView, MemberState, MemberView, TopicPartitions};
+use baton_api_types::{GroupView, MemberState, MemberType, MemberView, TopicPartitions};
 use std::collections::BTreeMap;
 
 /// The partitions that each member's release blocks.
@@ -11,7 +11,7 @@ pub fn by_member(g: &GroupView) -> BTreeMap<&str, Delay<'_>> {
     let owners = warm::owners(g);
     let held = held(g);
     let mut blocked: BTreeMap<&str, Delay> = BTreeMap::new();
-    for member in g.members.iter().filter(|member| is_releasing(member)) {
+    for member in g.members.iter().filter(|member| must_release_first(member)) {
         for (topic, number, key) in each_partition(&member.target) {
             if !owners.contains_key(&(topic, number)) && !held.contains(&(topic, number)) {
                 blocked.entry(&member.member_id).or_default().add(topic, number, key);
@@ -25,7 +25,7 @@ pub fn by_member(g: &GroupView) -> BTreeMap<&str, Delay<'_>> {
 /// releases that block the others.
 pub fn narrow(part: &mut GroupView, whole: &GroupView, focus: &Focus) {
     let owners = warm::owners(whole);
-    for member in part.members.iter_mut().filter(|member| is_releasing(member)) {
+    for member in part.members.iter_mut().filter(|member| must_release_first(member)) {
         let target = std::mem::take(&mut member.target);
         for (topic, number, key) in each_partition(&target) {
             let is_in_focus =
@@ -41,8 +41,13 @@ pub fn narrow(part: &mut GroupView, whole: &GroupView, focus: &Focus) {
     part.stuck_because.extend(releases.cloned());
 }
 
-fn is_releasing(member: &MemberView) -> bool {
-    member.member_state == MemberState::UnrevokedPartitions
+fn must_release_first(member: &MemberView) -> bool {
+    match member.kind {
+        MemberType::Http => {
+            member.max_partitions.is_some() && member.member_state != MemberState::Stable
+        }
+        _ => member.member_state == MemberState::UnrevokedPartitions,
+    }
 }
 
 /// The topic, number and key of each partition.

@@ -350,12 +350,12 @@ fn only_a_long_wait_for_a_worker_mentions_declaring_it_dead() {
 }
 
 #[test]
-fn keys_that_wait_for_an_unrelated_release_are_named_with_that_release() {
+fn keys_that_wait_for_room_are_named_with_the_release_that_makes_it() {
     let whole = group(json!({
         "state": "reconciling",
         "members": [{
             "member_id": "eve", "incarnation": "", "member_epoch": 3, "session_remaining_ms": 1,
-            "member_state": "unrevoked_partitions",
+            "member_state": "unreleased_partitions", "max_partitions": 2,
             "pending_revocation": [{ "topic": "@keys", "partitions": [0], "keys": ["slow"] }],
             "assigned": [{ "topic": "@keys", "partitions": [1], "keys": ["kept"] }],
             "target": [{
@@ -385,6 +385,13 @@ fn keys_that_wait_for_an_unrelated_release_are_named_with_that_release() {
     }
     for key in ["slow", "kept", "held"] {
         assert!(!explain_key(Some(key)).contains("Without an owner"), "{key}");
+    }
+    for (kind, waits) in [(MemberType::Http, false), (MemberType::Consumer, true)] {
+        let mut g = whole.clone();
+        g.members[0].kind = kind;
+        g.members[0].max_partitions = None;
+        g.members[0].member_state = baton_api_types::MemberState::UnrevokedPartitions;
+        assert_eq!(explain(&g).unwrap().contains("Without an owner"), waits, "{kind:?}");
     }
 }
 

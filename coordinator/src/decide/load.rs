@@ -25,7 +25,7 @@ pub struct ClosedSlot {
     pub target: Option<(Epoch, NextTarget)>,
 }
 
-/// Adds a slot to the load history, and looks for moves if the group is stable.
+/// Adds a slot to the load history, and looks for moves if the earlier ones are done.
 pub fn close_slot(
     group: &Group,
     image: &Metadata,
@@ -43,7 +43,7 @@ pub fn close_slot(
         return ClosedSlot { history: of.measured.history, target: None };
     };
     (slot.peak, slot.largest) = (peak, largest);
-    let may_decide = group.state() == GroupState::Stable && group.pause.is_none();
+    let may_decide = group.has_finished_moves() && group.pause.is_none();
     let target = may_decide.then(|| assign::target_of(LOAD_ASSIGNOR, group, input, &of));
     let target = target.filter(|t| !t.explanation.moves.is_empty());
     ClosedSlot { history: of.measured.history, target: target.map(|t| (group.epoch, t)) }

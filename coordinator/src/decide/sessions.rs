@@ -46,9 +46,12 @@ pub fn lower_enforced_session(draft: &mut Draft, member: &MemberId, advertised_m
 }
 
 /// The heartbeat interval for the member's next request. A member that is not yet at the target
-/// gets the shorter pending interval, so that partitions change owners quickly.
+/// gets the shorter pending interval, so that partitions change owners quickly. So does a member
+/// that is releasing, because libraries then wait for the interval before their next long poll.
 pub fn next_interval_ms(group: &Group, member: &Member) -> u64 {
-    let pending = member.state != MemberState::Stable || member.epoch != group.reachable_epoch();
+    let pending = member.state != MemberState::Stable
+        || member.epoch != group.reachable_epoch()
+        || !member.pending.is_empty();
     let steady = group.heartbeat_interval_ms();
     match group.config.pending_interval_ms {
         short if pending && short > 0 => short.min(steady),

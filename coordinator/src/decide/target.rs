@@ -66,15 +66,10 @@ fn bump_if_input_changed(draft: &mut Draft) {
 }
 
 /// Computes a new target if the group epoch is above the target epoch and the assignment interval
-/// has passed. During a pause only free places are filled. If the limit on moves kept the last target
-/// from being balanced, the next one follows when every member has reached it.
+/// has passed. During a pause only free places are filled.
 pub fn update_target(draft: &mut Draft) {
     if draft.group().is_some_and(|g| g.pause.is_some()) {
         return fill_places(draft);
-    }
-    if draft.context.may_assign && draft.group().is_some_and(Group::can_continue_moves) {
-        let cause = "the limit on moves kept the last target from being balanced".into();
-        draft.bump_epoch(HistoryKind::Balancing, cause, None);
     }
     compute_target(draft);
     // A group that was converted before its first generation starts at epoch 0. No member may be
@@ -92,6 +87,15 @@ pub fn update_target(draft: &mut Draft) {
             "the group was converted before its first generation; its first target follows".into(),
             None,
         );
+    }
+}
+
+/// Starts the next round of moves, if the limit on moves kept the last target from being balanced.
+pub fn continue_moves(draft: &mut Draft) {
+    if draft.group().is_some_and(Group::can_continue_moves) {
+        let cause = "the limit on moves kept the last target from being balanced".into();
+        draft.bump_epoch(HistoryKind::Balancing, cause, None);
+        update_target(draft);
     }
 }
 

@@ -31,9 +31,6 @@ impl<'a> ReachableTarget<'a> {
         };
         Self(group.target.get(id).into_iter().flatten().filter(exists).collect())
     }
-    pub fn contains(&self, partition: &Partition) -> bool {
-        self.0.binary_search(&partition).is_ok()
-    }
     pub fn iter(&self) -> impl Iterator<Item = &'a Partition> {
         self.0.iter().copied()
     }

@@ -33,6 +33,7 @@ pub(super) fn reconciled(
         advance_token(token.0, last_token)?;
         let topic =
             group.topics.get(&p.topic).ok_or_else(|| missing(format!("the topic of {p}")))?;
+        // Leaders up to 0.9 give a pending partition back without a release.
         let given_back = m.pending.remove(p).is_some();
         // I1 one-owner: the record that frees a partition must come before the one that grants it.
         if let Some(o) = group.owners.get(p)

@@ -42,7 +42,6 @@ impl Shard {
         // A cheap test that excludes most other heartbeats. The draft below is the exact test.
         let may_be_unchanged = repeats_state(command, g.members.get(member)?)
             && g.reachable_epoch() == g.target_epoch
-            && !g.can_continue_moves()
             && g.regex_subscribers.is_empty();
         if !may_be_unchanged || known.long_polls.contains_key(member) {
             return None;

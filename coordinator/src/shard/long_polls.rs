@@ -176,7 +176,7 @@ pub(super) fn wake_long_polls(
     let keeps_response = |member: &MemberId, poll: &LongPoll| {
         shrinking.is_some_and(|g| poll.outlasts_leave(g)) && !changed.contains(member)
     };
-    // With a limit on moves, the next target waits until every member has the epoch of this one.
+    // With a limit on moves, the next target waits until every Kafka member has this one's epoch.
     let Some(g) = group.filter(|g| limits.is_large(g.members.len()) && !g.target_inputs.moves_left)
     else {
         let woken = leader.group(id).long_polls.iter().filter(|(m, poll)| !keeps_response(m, poll));

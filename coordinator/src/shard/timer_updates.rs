@@ -51,8 +51,7 @@ pub(super) fn arm_assign(
     at: Millis,
 ) {
     let at = leader.group(group).jobs.get(&JobKind::Assign).map_or(at, |o| at.max(o.lost_at()));
-    let is_due =
-        |g: &Group| g.pause.is_none() && (g.epoch > g.target_epoch || g.can_continue_moves());
+    let is_due = |g: &Group| g.pause.is_none() && g.epoch > g.target_epoch;
     // Members without long polls compute the target with their next heartbeat.
     if stored_group
         .is_some_and(|g| is_due(g) && (leader.has_long_poll(group) || g.has_http_members()))
@@ -118,6 +117,7 @@ pub(super) fn arm_group(leader: &mut LeaderState, id: &GroupId, group: &Group, n
     load::arm_slot(leader, id, group, now);
     health::arm_timers(leader, id, group, now);
     follow_withheld(leader, id, group, now);
+    arm_next_moves(leader, id, group, now);
     arm_assign(leader, id, Some(group), now.mono_ms);
 }
 
@@ -129,6 +129,14 @@ fn follow_withheld(leader: &mut LeaderState, id: &GroupId, group: &Group, now: N
     }
     if withheld.is_some() {
         leader.timers.arm_if_absent(id, Timer::CheckRoom, now.mono_ms + decide::ROOM_CHECK_MS);
+    }
+}
+
+/// Schedules the next round of moves, if it can start. The test searches the group, so it runs
+/// after each batch and not at each heartbeat.
+fn arm_next_moves(leader: &mut LeaderState, id: &GroupId, group: &Group, now: Now) {
+    if group.can_continue_moves() {
+        leader.timers.arm_if_absent(id, Timer::ContinueMoves, now.mono_ms);
     }
 }
 
@@ -289,6 +297,7 @@ pub(super) fn follow_group(
     load::arm_slot(leader, id, g, now);
     health::follow_batch(leader, id, g, members, now);
     follow_withheld(leader, id, g, now);
+    arm_next_moves(leader, id, g, now);
     for (timer, hold_ms) in hold_timers(g) {
         leader.timers.arm_if_absent(id, timer, now.mono_ms + hold_ms);
     }

@@ -306,6 +306,10 @@ impl Group {
     pub fn is_assignable(&self, partition: &Partition) -> bool {
         self.has_partition(partition) && self.suspension(partition).is_none()
     }
+    /// Whether the partition is a key that was removed.
+    pub fn is_removed_key(&self, partition: &Partition) -> bool {
+        partition.topic.is_keys() && !self.has_partition(partition)
+    }
     pub fn suspension(&self, partition: &Partition) -> Option<&Suspension> {
         let table = self.keys.as_ref().filter(|_| partition.topic.is_keys())?;
         table.suspended.get(&partition.partition).map(|s| &**s)

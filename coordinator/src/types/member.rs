@@ -107,8 +107,8 @@ pub struct Pending {
     pub grant: Grant,
     /// Only a heartbeat with this assignment revision or a later one confirms the revocation.
     pub revoked_at: AssignmentRevision,
-    /// The key's value has changed, so the member cannot get it back before it has released it
-    /// (`safety.md` 51).
+    /// The key's value has changed. Only a leader that runs 0.9 reads this: it gives other pending
+    /// partitions back before their release (`safety.md` 27).
     #[serde(default, with = "since_v0_9", skip_serializing_if = "std::ops::Not::not")]
     pub is_outdated: bool,
 }

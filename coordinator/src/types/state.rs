@@ -315,13 +315,31 @@ impl Group {
     pub fn reachable_epoch(&self) -> Epoch {
         if self.pause.is_some() { self.target_epoch } else { self.epoch }
     }
-    /// Whether every member has reached a target that the limit on moves kept from being balanced.
+    /// Whether the target is current, and no partition is still on its way to another member. Unlike
+    /// a stable [`state`](Self::state), this does not wait for keys that restart or were removed.
+    pub fn has_finished_moves(&self) -> bool {
+        self.epoch == self.target_epoch
+            && !self.members.is_empty()
+            && self.members.iter().all(|(id, member)| {
+                member.has_reached(self.target_epoch) || self.awaits_no_move(id, member)
+            })
+    }
+    /// Whether an HTTP member gets the rest of its target through its own releases alone.
+    fn awaits_no_move(&self, id: &MemberId, member: &Member) -> bool {
+        let is_full = member.profile.room_beside(member.assigned.len() + member.pending.len()) == 0;
+        let has_arrived = |p: &Partition| self.owners.get(p).map_or(is_full, |o| o.member == *id);
+        !member.is_kafka()
+            && !member.is_leaving()
+            && member.epoch != STATIC_LEAVE_EPOCH
+            && self.target.get(id).into_iter().flatten().all(has_arrived)
+    }
+    /// Whether the next round of moves can follow a target that the limit on moves kept from being
+    /// balanced.
     pub fn can_continue_moves(&self) -> bool {
         self.target_inputs.moves_left
-            && self.rebalancing_since.is_none()
-            && self.epoch == self.target_epoch
-            && !self.members.is_empty()
+            && self.pause.is_none()
             && !self.has_planned_moves()
+            && self.has_finished_moves()
     }
     /// The assignor of the group's setting, or the one that most members prefer, or else `default`.
     /// On a tie the smaller name wins. Members that prefer `range` win over the setting, because

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 pub struct Profile {
     /// A partition moves to the member when the member has prepared it.
     pub prepares: bool,
-    /// No target gives the member more partitions than this.
+    /// The member never has more partitions than this, apart from those that were taken from it.
     pub max_partitions: Option<u32>,
     /// The pools whose keys the member may get. Empty means the default pool.
     #[serde(default, with = "since_v0_9", skip_serializing_if = "BTreeSet::is_empty")]
@@ -26,6 +26,10 @@ pub struct Profile {
 impl Profile {
     pub fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+    /// How many more partitions the member may have, if it already has `count`.
+    pub fn room_beside(&self, count: usize) -> usize {
+        self.max_partitions.map_or(usize::MAX, |max| (max as usize).saturating_sub(count))
     }
 }
 

@@ -50,6 +50,7 @@ mod pools;
 mod reconcile;
 mod regexes;
 mod rejoins;
+mod releases;
 mod removed_keys;
 mod replay;
 mod reports;

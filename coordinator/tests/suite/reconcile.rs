@@ -75,31 +75,6 @@ fn revision_above_the_current_one_is_rejected() {
     ));
 }
 
-/// KAFKA-16147: the partition must stay in the owner map, and the confirmation of the earlier
-/// revocation must not free it.
-#[test]
-fn revoked_partition_that_is_assigned_again_gets_a_new_grant_and_keeps_its_owner() {
-    let (mut w, mut a, b) = rebalance_in_progress();
-    let ack = a.heartbeat_request();
-    let old_token = w.member("a").pending.values().next().map(|p| p.grant.token);
-    assert_eq!(w.request(b.leave_request()), Ok(Response::Left));
-    w.advance(200);
-    let mut other = a.heartbeat_request();
-    other.owned = None;
-    let v = w.heartbeat(other).expect("accepted");
-    assert_eq!((v.pending_revocation.len(), w.member("a").assigned.len()), (0, 4));
-    assert!(w.member("a").assigned.values().any(|x| Some(x.token) > old_token));
-    assert_eq!(w.group().owners.len(), 4);
-    w.heartbeat(ack).expect("accepted");
-    assert_eq!(
-        (w.member("a").assigned.len(), w.group().owners.len()),
-        (4, 4),
-        "the earlier confirmation frees nothing"
-    );
-    a.apply(&v);
-    assert_eq!(a.owned.len(), 4);
-}
-
 /// Rule 8.
 #[test]
 fn confirmed_partition_is_free_while_others_are_still_pending() {
@@ -136,77 +111,6 @@ fn confirmed_partition_is_free_while_others_are_still_pending() {
     let m = w.member("a");
     assert_eq!((m.state, m.epoch, m.previous_epoch), (MemberState::Stable, before + 1, before));
     w.settle(&mut [&mut a, &mut b]);
-}
-
-/// KAFKA-16147, while the member still has to release other partitions.
-#[test]
-fn partition_assigned_again_during_a_revocation_gets_a_new_grant() {
-    // The names decide which member gets the odd partition after c has left. At least one of them
-    // exercises the case.
-    assert!(["a", "z"].into_iter().filter(|name| assigned_again_to(name)).count() >= 1);
-}
-
-/// Runs the case. Returns false if the odd partition goes to the other member.
-fn assigned_again_to(name: &str) -> bool {
-    let mut w = ShardHarness::new(&[("t", 5)]);
-    let (mut a, mut b, mut c) =
-        (HttpMember::new(name, &["t"]), HttpMember::new("b", &["t"]), HttpMember::new("c", &["t"]));
-    w.join(&mut a);
-    w.settle(&mut [&mut a]);
-    let all = a.owned.clone();
-    w.join(&mut b);
-    w.join(&mut c);
-    w.advance(2_000);
-    let v = w.heartbeat(a.heartbeat_request()).expect("accepted");
-    assert_eq!(
-        (v.pending_revocation.len(), v.assignment.as_ref().map(|x| x.len())),
-        (3, Some(2)),
-        "keeps two, releases two for b and one for c"
-    );
-    let asked_at = v.assignment_revision;
-    w.request(c.leave_request()).expect("the leave is accepted");
-    w.advance(2_000);
-    w.renew(&mut b);
-    if w.group().target[&a.id].len() == 2 {
-        return false;
-    }
-    // a has not released anything.
-    let still = Heartbeat {
-        owned: Some(all.clone()),
-        assignment_revision: asked_at,
-        ..a.heartbeat_request()
-    };
-    let v = w.heartbeat(still).expect("accepted");
-    let own = v.assignment.clone().expect("the response contains the new grant");
-    assert_eq!((v.pending_revocation.len(), own.len()), (2, 3), "{v:?}");
-    assert!(v.assignment_revision > asked_at);
-    let m = w.member(name);
-    assert_eq!(
-        (m.state, m.pending.len(), m.assigned.len()),
-        (MemberState::UnrevokedPartitions, 2, 3)
-    );
-    // a confirms the first revocation of three partitions. It keeps the one that was assigned
-    // again.
-    let kept: BTreeSet<Partition> = own.keys().cloned().collect();
-    let again: Vec<&Partition> = kept
-        .iter()
-        .filter(|p| !m.assigned.is_empty() && m.assigned[*p].granted_at == v.assignment_revision)
-        .collect();
-    assert_eq!(again.len(), 1, "one partition has a new grant");
-    let older = Heartbeat {
-        owned: Some(kept.iter().filter(|p| !again.contains(p)).cloned().collect()),
-        assignment_revision: asked_at,
-        ..a.heartbeat_request()
-    };
-    let again = again[0].clone();
-    w.heartbeat(older).expect("accepted");
-    assert_eq!(w.group().owners.get(&again).map(|o| o.member.clone()), Some(name.into()));
-    assert_eq!(
-        w.group().owners.values().filter(|o| o.member == a.id).count(),
-        3,
-        "the other two partitions are free"
-    );
-    true
 }
 
 #[test]

@@ -254,7 +254,8 @@ fn a_late_copy_of_a_statement_frees_nothing() {
         Ok(Response::Paused { remaining_ms: 60_000 })
     );
     let v = w.heartbeat(late.clone()).expect("accepted");
-    let token = v.assignment.as_ref().and_then(|x| x.get(&p)).copied().expect("it returns at once");
+    let v = w.heartbeat(uses(states(&a), &without(&a.owned, &p), &v)).expect("accepted");
+    let token = v.assignment.as_ref().and_then(|x| x.get(&p)).copied().expect("it returns");
     let copy = w.heartbeat(late).expect("accepted");
     assert_eq!(copy.assignment.as_ref().and_then(|x| x.get(&p)), Some(&token));
     w.request(Command::Resume).expect("accepted");

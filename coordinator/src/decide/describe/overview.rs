@@ -98,9 +98,9 @@ fn consumer_partitions(group: &Group) -> (u64, u64) {
     let all = group.topics.values().map(|t| t.partitions as u64).sum();
     let is_owned =
         |(p, o): &(&Partition, &Owner)| o.state != OwnerState::Held && group.is_assignable(p);
-    // In a stable group the owner map contains nothing else.
+    // In a stable group nobody waits for a pending partition, and the other owners all count.
     let owned = if group.state() == GroupState::Stable && group.holds.is_empty() {
-        group.owners.len()
+        group.members.values().map(|member| member.assigned.len()).sum()
     } else {
         group.owners.iter().filter(is_owned).count()
     };
@@ -250,7 +250,7 @@ pub fn blocked_partitions(group: &Group) -> impl Iterator<Item = (&Partition, &O
         .filter_map(|(id, m)| group.target.get(id).map(|t| (m, t)))
         .flat_map(|(m, t)| t.iter().filter(|p| !m.assigned.contains_key(p)))
         .collect();
-    // No member waits for a removed or suspended key, but its owner delays the rebalance.
+    // No member waits for a removed or suspended key, but its owner has yet to release it.
     let pending =
         group.members.values().filter(|_| group.keys.is_some()).flat_map(|m| m.pending.keys());
     missing.extend(pending.filter(|p| p.topic.is_keys() && !group.is_assignable(p)));

@@ -14,7 +14,7 @@ impl Shown {
     pub const ALL: &Shown = &Shown(None);
 
     /// One key, the first partition that each member delays, and the stalls that `health` lists.
-    /// A member gets nothing while it is releasing, so all delays of the key's next owner count.
+    /// The key's next owner may need a release to make room for it, so all its delays count.
     pub fn around<'a>(
         group: &'a Group,
         key: &KeyName,

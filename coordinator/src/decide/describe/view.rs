@@ -259,8 +259,9 @@ fn list_owners(group: &Group, image: &Metadata, shown: &Shown) -> Vec<OwnerView>
 /// A group does not count as stable while more moves are expected, because programs stop waiting
 /// for a drain once it is stable.
 fn state(group: &Group, times: &LeaderTimes) -> GroupState {
-    let mut drained = group.members.values().filter(|m| m.draining).flat_map(|m| m.assigned.keys());
-    let is_draining = drained.any(|p| times.checkup.awaits_start(group, group.pool_of(p)));
+    let awaits_start = |p: &Partition| times.checkup.awaits_start(group, group.pool_of(p));
+    let mut drained = group.members.values().filter(|m| m.draining);
+    let is_draining = drained.any(|m| !m.pending.is_empty() || m.assigned.keys().any(awaits_start));
     match group.state() {
         GroupState::Stable if is_draining => GroupState::Reconciling,
         state => state,

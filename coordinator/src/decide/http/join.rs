@@ -224,7 +224,7 @@ fn rejoin_static_member(
 ) -> Result<JoinOutcome, GroupError> {
     replace_static_member(draft, group, holder, &heartbeat.member, heartbeat.incarnation);
     let unresolved = update_metadata(draft, group, heartbeat)?;
-    revoke_foreign_keys(draft, &heartbeat.member);
+    revoke_unfit_partitions(draft, &heartbeat.member);
     if heartbeat.profile.prepares {
         let cause = format!("{} has returned and has prepared nothing yet", heartbeat.member);
         start_rebalance(draft, group, HistoryKind::Returned, cause, Some(&heartbeat.member));
@@ -233,13 +233,15 @@ fn rejoin_static_member(
 }
 
 /// A returning process never hears of the keys of its place that are outside its pools (`safety.md`
-/// 51).
-fn revoke_foreign_keys(draft: &mut Draft, id: &MemberId) {
+/// 51), or of the partitions beyond its maximum.
+fn revoke_unfit_partitions(draft: &mut Draft, id: &MemberId) {
     let (Some(group), Some(member)) = (draft.group(), draft.member(id)) else { return };
-    let foreign = member.assigned.keys().filter(|p| group.is_foreign(&member.profile, p));
-    let foreign: Vec<Partition> = foreign.cloned().collect();
-    if !foreign.is_empty() {
-        revoke(draft, id.clone(), foreign);
+    let (mut unfit, own): (Vec<Partition>, Vec<Partition>) =
+        member.assigned.keys().cloned().partition(|p| group.is_foreign(&member.profile, p));
+    unfit.extend(own.into_iter().skip(member.profile.room_beside(0)));
+    unfit.sort();
+    if !unfit.is_empty() {
+        revoke(draft, id.clone(), unfit);
     }
 }
 
