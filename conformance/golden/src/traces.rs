@@ -11,6 +11,7 @@ mod classic;
 mod consumer;
 mod conversion_differences;
 mod kafka_bugs;
+mod kept_sessions;
 mod liveness_bugs;
 mod member_symbols;
 mod rules;
@@ -66,6 +67,7 @@ fn replay_trace(trace: &Trace, report: &mut FileReport) {
                 || first_seen::frees_deleted(&before, &after, &world.harness.metadata);
             match result {
                 Ok(()) if world.follows_unused_id || world.returns_to_unassigned => break,
+                Ok(()) if world.kept_sessions.has_expired => break,
                 Ok(()) => {}
                 Err(_) if has_unseen => {
                     used.insert(FIRST_SEEN);

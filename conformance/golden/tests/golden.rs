@@ -22,7 +22,7 @@ const STREAMS: [(&str, usize); 3] = [
     ("streams/streams-walk.jsonl", 102),
 ];
 /// Maximum number of rules for traces.
-const RULES_MAX: usize = 13;
+const RULES_MAX: usize = 14;
 
 #[test]
 fn every_difference_from_kafka_is_explained_by_a_rule() {

@@ -255,8 +255,25 @@ fn outlives_conversion(timer: &Timer) -> bool {
     matches!(timer, Timer::ExpireMemberJoin { .. } | Timer::ExpireMemberSync { .. })
 }
 
+/// Gives the classic members of a converted group the rest of their sessions.
+fn continue_classic_sessions(
+    leader: &mut LeaderState,
+    id: &GroupId,
+    group: &Group,
+    volatile: &VolatileState,
+) {
+    let waits = |m: &MemberId| volatile.joining.contains_key(m) || volatile.syncing.contains_key(m);
+    for (member, _) in group.members.iter().filter(|(id, m)| m.is_classic() && !waits(id)) {
+        let classic_session = Timer::ExpireClassicSession { member: member.clone() };
+        if let Some(at) = leader.timers.deadline(id, &classic_session) {
+            leader.timers.arm(id, Timer::ExpireSession { member: member.clone() }, at);
+        }
+    }
+}
+
 /// Follows an applied batch. A group that became a classic one gets its volatile state. If it is a
-/// consumer group now, waiting members must join again.
+/// consumer group now, waiting members must join again. Sessions keep running through either
+/// conversion, except those of members that waited for a response (`safety.md` 53).
 pub(super) fn follow_batch(
     leader: &mut LeaderState,
     out: &mut VecDeque<Action>,
@@ -267,12 +284,20 @@ pub(super) fn follow_batch(
 ) {
     match group.and_then(|g| g.as_classic()) {
         Some(c) if leader.group(id).classic.is_none() => {
+            let deadline = |m: &MemberId| Some((m.clone(), leader.timers.session(id, m)?.0));
+            let sessions: Vec<(MemberId, Millis)> = c.members.keys().filter_map(deadline).collect();
             leader.timers.cancel_if(id, |t| !outlives_conversion(t));
             rebuild(leader, id, c, limits, now);
+            for (member, at) in sessions {
+                leader.timers.arm(id, Timer::ExpireClassicSession { member }, at);
+            }
         }
         Some(c) => leader.group_mut(id).retain_members(|member| c.members.contains_key(member)),
         None => {
             let Some(volatile) = take_volatile(leader, id) else { return };
+            if let Some(group) = group {
+                continue_classic_sessions(leader, id, group, &volatile);
+            }
             disarm(leader, id);
             let code = if group.is_some() {
                 ClassicCode::RebalanceInProgress

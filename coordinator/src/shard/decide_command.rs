@@ -54,11 +54,15 @@ impl Attempt<'_> {
     fn renew_session(
         &self,
         view: &mut LeaderView,
+        builder: &mut EntryBuilder,
         group: Option<&Group>,
         response: Option<&Response>,
     ) {
-        if !self.command.is_repeated || self.continues {
-            renew_session(view.leader, &self.command.group, self.arrived, group, response);
+        let id = &self.command.group;
+        if (!self.command.is_repeated || self.continues)
+            && let Some(member) = renew_session(view.leader, id, self.arrived, group, response)
+        {
+            builder.note_sender(id, member);
         }
     }
 }
@@ -413,7 +417,7 @@ fn add_to_entry(
     }
     builder.add_records(view.state, &w.group, records);
     arm_assign(view.leader, &w.group, group.as_deref(), now_ms + attempt.assignment_interval_ms);
-    attempt.renew_session(view, group.as_deref(), response.as_ref());
+    attempt.renew_session(view, builder, group.as_deref(), response.as_ref());
     apply_effects(view, builder, w, group.as_deref(), effects);
     if unfinished {
         builder.unfinished.push_back(Arc::clone(w));
@@ -436,7 +440,7 @@ fn respond_without_records(
     let w = attempt.command;
     apply_effects(view, builder, w, group.as_deref(), effects);
     if let Some(response) = response.filter(|_| w.ticket.is_some()) {
-        attempt.renew_session(view, group.as_deref(), Some(&response));
+        attempt.renew_session(view, builder, group.as_deref(), Some(&response));
         if let Some(pending) = pending_response(w, group.as_deref(), view.limits, Ok(response)) {
             if builder.batches.contains_key(&w.group) {
                 builder.remember(w, attempt.saved);

@@ -52,6 +52,7 @@ pub(super) fn apply_effects(
             }
             Effect::RenewSession(member) => {
                 if let Some(m) = group.and_then(|g| g.members.get(&member)) {
+                    builder.note_sender(id, &member);
                     let timer = Timer::ExpireSession { member };
                     arm(view.leader, builder, id, timer, m.session_enforced_ms);
                 }

@@ -6,7 +6,7 @@
 
 use super::{
     actions::Now,
-    leader_state::{ArmedTimer, InFlight, LeaderState, LeaderView, PendingResponse},
+    leader_state::{ArmedTimer, InFlight, LeaderState, LeaderView, PendingResponse, Senders},
     queued::{CommandSource, QueuedCommand},
     responses::reply,
 };
@@ -38,6 +38,7 @@ pub(super) struct EntryBuilder {
     pub(super) replies: Vec<PendingResponse>,
     /// Timers that start again when the entry is applied.
     pub(super) armed: Vec<ArmedTimer>,
+    senders: Senders,
     /// Timers that these decisions have cancelled. Their expiries may already be in the queue.
     pub(super) cancelled: BTreeSet<(GroupId, Timer)>,
     /// Groups whose further commands wait for the next entry.
@@ -95,6 +96,7 @@ impl EntryBuilder {
             batches: BTreeMap::new(),
             replies: Vec::new(),
             armed: Vec::new(),
+            senders: Senders::new(),
             cancelled: BTreeSet::new(),
             blocked: BTreeSet::new(),
             unfinished: VecDeque::new(),
@@ -215,6 +217,13 @@ impl EntryBuilder {
         });
         batch.records.extend(records);
     }
+    /// Notes that a member's request has renewed its session. If the response waits for this entry,
+    /// the member can send nothing else, so the session restarts when the entry is applied.
+    pub(super) fn note_sender(&mut self, id: &GroupId, member: &MemberId) {
+        if self.batches.contains_key(id) {
+            self.senders.entry(id.clone()).or_default().insert(member.clone());
+        }
+    }
     /// Why a request cannot create its group, or cannot use it.
     pub(super) fn refusal(
         &self,
@@ -264,6 +273,7 @@ impl EntryBuilder {
             replies: self.replies,
             decided_at: self.now.mono_ms,
             armed: self.armed,
+            senders: self.senders,
             growth: self.grown.values().sum(),
         };
         let entry = LogEntry {

@@ -53,8 +53,22 @@ pub(super) struct InFlight {
     pub(super) decided_at: Millis,
     /// Timers that start again when the entry is applied.
     pub(super) armed: Vec<ArmedTimer>,
+    pub(super) senders: Senders,
     /// The bytes that the entry adds to the state.
     pub(super) growth: u64,
+}
+
+/// The members whose own requests wait for an entry, by group.
+pub(super) type Senders = BTreeMap<GroupId, BTreeSet<MemberId>>;
+
+/// A batch whose effects on timers and long polls follow at the next poll.
+#[derive(Clone)]
+pub(super) struct ReplayedBatch {
+    pub(super) group: GroupId,
+    /// The members that its records name.
+    pub(super) members: BTreeSet<MemberId>,
+    /// Those of them whose sessions restart.
+    pub(super) renewed: BTreeSet<MemberId>,
 }
 
 /// A new leader starts a retention sweep after this time, because topics may have been deleted
@@ -101,9 +115,8 @@ pub(super) struct LeaderState {
     pub(super) job_requests: BTreeMap<u64, Ticket>,
     /// The number of the last job.
     pub(super) runs: u64,
-    /// Groups that replay changed since the last poll, with the members named by the batch, and
-    /// whether their sessions restart.
-    pub(super) changed: Vec<(GroupId, BTreeSet<MemberId>, bool)>,
+    /// The batches that were replayed since the last poll.
+    pub(super) changed: Vec<ReplayedBatch>,
     /// Timers that an applied entry starts, each with the time of its decision.
     pub(super) armed: Vec<(ArmedTimer, Millis)>,
     /// Groups whose batch in flight was not applied, until the next poll.

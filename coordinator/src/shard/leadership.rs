@@ -266,19 +266,20 @@ impl Shard {
         let Some(leader) = &mut self.leader_state else { return };
         restart_armed_timers(leader, now);
         classic::restart_rejected(leader, &mut self.out, &self.state, &self.limits, now);
-        for (id, members, restarts_sessions) in std::mem::take(&mut leader.changed) {
-            let group = self.state.groups.get(&id).map(|g| &**g);
-            leader.group_mut(&id).burst.poll(now.mono_ms);
-            follow_group(leader, &id, group, &members, restarts_sessions, now);
+        for batch in std::mem::take(&mut leader.changed) {
+            let id = &batch.group;
+            let group = self.state.groups.get(id).map(|g| &**g);
+            leader.group_mut(id).burst.poll(now.mono_ms);
+            follow_group(leader, &batch, group, now);
             if let Some(g) = group
-                && std::mem::take(&mut leader.group_mut(&id).has_pending_metadata)
+                && std::mem::take(&mut leader.group_mut(id).has_pending_metadata)
             {
-                refresh_group(leader, &id, g, &self.metadata, &self.limits, now);
+                refresh_group(leader, id, g, &self.metadata, &self.limits, now);
             }
-            classic::follow_batch(leader, &mut self.out, &id, group, &self.limits, now);
-            wake_long_polls(leader, &id, group, &members, &self.limits, now);
+            classic::follow_batch(leader, &mut self.out, id, group, &self.limits, now);
+            wake_long_polls(leader, id, group, &batch.members, &self.limits, now);
             if group.is_none() {
-                leader.groups.remove(&id);
+                leader.groups.remove(id);
             }
         }
     }

@@ -3,9 +3,10 @@
 use super::{
     actions::{Action, ChangedGroup},
     fields::{EntryId, Shard},
-    leader_state::InFlight,
+    leader_state::{InFlight, ReplayedBatch},
     long_polls::respond_or_wait,
-    timer_updates::{members_of, only_takes},
+    sessions::restarts_session,
+    timer_updates::members_of,
 };
 use crate::{
     command::*,
@@ -30,7 +31,7 @@ impl Shard {
         let before: Vec<Option<Arc<Group>>> = entry.batches.iter().map(group).collect();
         let outcomes =
             replay::apply_entry(&mut self.state, entry, self.limits.history_max, &mut self.history);
-        for (b, before) in entry.batches.iter().zip(before) {
+        for (b, before) in entry.batches.iter().zip(&before) {
             self.count_bytes(b, before.as_deref());
             if let Some(leader) = &mut self.leader_state {
                 let after = self.state.groups.get(&b.group).map(|g| &**g);
@@ -47,7 +48,7 @@ impl Shard {
             }
         }
         if self.leader_state.is_some() {
-            self.note_changed_groups(&batches);
+            self.note_changed_groups(&batches, &before);
             self.finish_entry_in_flight(entry, &batches);
         }
     }
@@ -69,10 +70,14 @@ impl Shard {
     }
 
     /// Remembers which groups and members changed. The next poll updates their timers and long
-    /// polls.
-    fn note_changed_groups(&mut self, batches: &[(&Batch, BatchOutcome)]) {
+    /// polls. `before` has the group of each batch before the entry.
+    fn note_changed_groups(
+        &mut self,
+        batches: &[(&Batch, BatchOutcome)],
+        before: &[Option<Arc<Group>>],
+    ) {
         let Some(leader) = &mut self.leader_state else { return };
-        for (b, outcome) in batches {
+        for ((b, outcome), before) in batches.iter().zip(before) {
             if *outcome != BatchOutcome::Applied {
                 leader.forget_jobs(&b.group);
             }
@@ -80,17 +85,27 @@ impl Shard {
             if only_offsets(&b.records) {
                 continue;
             }
-            let group = self.state.groups.get(&b.group);
+            let group = self.state.groups.get(&b.group).map(|g| &**g);
             if let Some(g) = group {
                 leader.group_mut(&b.group).burst.replay(&b.records, g);
                 leader.group_mut(&b.group).follow_leaves(&b.records, g);
             }
-            let members = if b.records.contains(&Record::Repaired) {
+            let is_repaired = b.records.contains(&Record::Repaired);
+            let members: BTreeSet<MemberId> = if is_repaired {
                 group.map(|g| g.members.keys().cloned().collect()).unwrap_or_default()
             } else {
                 members_of(&b.records)
             };
-            leader.changed.push((b.group.clone(), members, !only_takes(&b.records)));
+            // No expiry takes effect during a quarantine, or in a batch that is not applied.
+            let has_lost_timers = is_repaired || *outcome != BatchOutcome::Applied;
+            let senders = leader.in_flight.as_ref().and_then(|f| f.senders.get(&b.group));
+            let is_renewed = |id: &&MemberId| {
+                has_lost_timers
+                    || senders.is_some_and(|senders| senders.contains(*id))
+                    || restarts_session(id, before.as_deref(), group)
+            };
+            let renewed = members.iter().filter(is_renewed).cloned().collect();
+            leader.changed.push(ReplayedBatch { group: b.group.clone(), members, renewed });
         }
     }
 

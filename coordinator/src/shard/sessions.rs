@@ -6,8 +6,9 @@
 //! | classic, in a consumer group | by `Effect::RenewSession` | `ExpireSession` |
 //! | of a classic group | by `Transition::restart_session` | `ExpireClassicSession` |
 //!
-//! A batch that names a member restarts its session too, unless it only takes partitions
-//! (`follow_group` in `timer_updates`). So does [`Shard::heartbeat_delayed`].
+//! Only a member's own request renews its session (`safety.md` 53), so a dead member expires however
+//! often its group changes. [`restarts_session`] lists what else a batch may do, and
+//! [`Shard::heartbeat_delayed`] covers heartbeats that wait behind commits.
 
 use super::{actions::Now, fields::Shard, leader_state::LeaderState};
 use crate::{
@@ -16,26 +17,27 @@ use crate::{
     types::{ids::*, state::*},
 };
 
-/// Renews the session of an HTTP, consumer or Streams member whose heartbeat was accepted.
+/// Renews the session of an HTTP, consumer or Streams member whose heartbeat was accepted, and
+/// returns that member.
 ///
 /// The session lasts for the enforced time, not for a shorter advertised one (`safety.md` 11). It
 /// starts when the heartbeat arrived, but not before its last renewal or the end of the last
 /// lapse (`safety.md` 10).
-pub(super) fn renew_session(
+pub(super) fn renew_session<'a>(
     leader: &mut LeaderState,
     group: &GroupId,
     arrived: Millis,
     stored_group: Option<&Group>,
-    response: Option<&Response>,
-) {
+    response: Option<&'a Response>,
+) -> Option<&'a MemberId> {
     let member = match response {
         Some(Response::Heartbeat(v)) => &v.member,
         // Streams members get this response too. A static member that leaves temporarily keeps
         // its running session.
         Some(Response::ConsumerGroupHeartbeat(v)) if v.epoch >= 0 => &v.member,
-        _ => return,
+        _ => return None,
     };
-    let Some(m) = stored_group.and_then(|g| g.members.get(member)) else { return };
+    let m = stored_group?.members.get(member)?;
     let timer = Timer::ExpireSession { member: member.clone() };
     let from = arrived.max(leader.rearmed_at);
     leader.timers.renew(group, timer, from, m.session_enforced_ms);
@@ -43,6 +45,18 @@ pub(super) fn renew_session(
         let heard_at = leader.lease_time(from);
         leader.group_mut(group).last_heard.note(member, m.incarnation, heard_at);
     }
+    Some(member)
+}
+
+/// Whether a batch restarts the session of a member that did not cause it with a new request. It
+/// does so if the member has no session yet, or is about to get a longer lease (`safety.md` 11).
+pub(super) fn restarts_session(
+    id: &MemberId,
+    before: Option<&Group>,
+    after: Option<&Group>,
+) -> bool {
+    let session_ms = |group: Option<&Group>| Some(group?.members.get(id)?.session_enforced_ms);
+    session_ms(before) < session_ms(after)
 }
 
 /// Notes that a known process is alive, even if its request renews no session.

@@ -4,7 +4,7 @@
 use super::{
     actions::{Now, ShardStats},
     health,
-    leader_state::LeaderState,
+    leader_state::{LeaderState, ReplayedBatch},
     load,
     long_polls::requeue_long_polls,
 };
@@ -13,10 +13,7 @@ use crate::{
     decide::{self, offload::JobKind},
     records::{ClassicRecord, *},
     timer::Timer,
-    types::{
-        config::Limits, history_kind::HistoryKind, ids::*, state::*, tombstones::Tombstones,
-        topics::Metadata,
-    },
+    types::{config::Limits, ids::*, state::*, tombstones::Tombstones, topics::Metadata},
 };
 use std::collections::BTreeSet;
 
@@ -256,15 +253,14 @@ fn sweep_tombstones(
     }
 }
 
-/// Updates the timers of a group after a batch. `members` are those that the batch names.
+/// Updates the timers of a group after a batch.
 pub(super) fn follow_group(
     leader: &mut LeaderState,
-    id: &GroupId,
+    batch: &ReplayedBatch,
     group: Option<&Group>,
-    members: &BTreeSet<MemberId>,
-    restarts_sessions: bool,
     now: Now,
 ) {
+    let ReplayedBatch { group: id, members, renewed } = batch;
     let Some(g) = group else {
         leader.timers.cancel_if(id, |_| true);
         return leader.forget_jobs(id);
@@ -273,13 +269,9 @@ pub(super) fn follow_group(
         let session = Timer::ExpireSession { member: m.clone() };
         match g.members.get(m) {
             Some(member) => {
-                // A new member, or one that has just sent a heartbeat. Any other member learns of
-                // the change within its session, so a full session is safe for it too.
                 let at = now.mono_ms + member.session_enforced_ms;
-                if leader
-                    .timers
-                    .deadline(id, &session)
-                    .is_none_or(|old| restarts_sessions && old < at)
+                if renewed.contains(m)
+                    && leader.timers.deadline(id, &session).is_none_or(|old| old < at)
                 {
                     leader.timers.renew(id, session, now.mono_ms, member.session_enforced_ms);
                 }
@@ -301,17 +293,6 @@ pub(super) fn follow_group(
     for (timer, hold_ms) in hold_timers(g) {
         leader.timers.arm_if_absent(id, timer, now.mono_ms + hold_ms);
     }
-}
-
-/// Whether the batch only takes partitions from members that did not confirm their revocation. It
-/// extends no lease, and those members may be dead.
-pub(super) fn only_takes(records: &[Record]) -> bool {
-    records.chunks(3).all(|step| match step {
-        [Record::MemberUpdated { .. }, Record::Reconciled(_), Record::History(h)] => {
-            h.kind == HistoryKind::Taken
-        }
-        _ => false,
-    })
 }
 
 /// The members whose timers may change with this batch.
@@ -337,7 +318,6 @@ pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
                 ClassicRecord::MemberProtocolChanged { member, .. } => out.insert(member.clone()),
                 _ => false,
             },
-            // A member that is asked to prepare may be dead, so its session must not restart.
             Record::Upcoming(_)
             | Record::Prepared(_)
             | Record::Unseen { .. }

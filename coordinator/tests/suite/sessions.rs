@@ -1,6 +1,12 @@
 //! Session timeouts: expiry, and changes of the timeout (rule 11).
 
-use crate::common::*;
+use crate::{
+    common::*,
+    conversion,
+    keys::{change, partition, send, start},
+    statements::states,
+};
+use baton_coordinator::types::keys::KEYS_TOPIC;
 
 #[test]
 fn silent_member_expires_exactly_after_its_session() {
@@ -202,4 +208,144 @@ fn kafka_members_get_the_session_timeout_of_the_group() {
         "{:?}",
         w.history
     );
+}
+
+/// What others can do to the silent member `a`. The argument is the live member `b`.
+type Disturbance = fn(&mut ShardHarness, &mut HttpMember);
+
+const DISTURBANCES: [(&str, Disturbance); 9] = [
+    ("new values", |w, _| {
+        for key in ["acme", "bolt"] {
+            let values = [(key.into(), w.now.mono_ms.to_string().as_str().into())].into();
+            send(w, KeysChange { values, ..change(&[key], &[]) }).unwrap();
+        }
+    }),
+    ("removed keys", |w, _| drop(send(w, change(&[], &["acme", "bolt"])).unwrap())),
+    ("a deleted topic", |w, _| w.delete_topic("t")),
+    ("a drain", |w, _| {
+        let drain = Drain { members: ["a".into()].into(), racks: BTreeSet::new(), draining: true };
+        w.request(Command::Drain(drain)).unwrap();
+    }),
+    ("a rebalance", |w, _| drop(w.request(Command::Rebalance).unwrap())),
+    ("a pause", |w, _| drop(w.request(Command::Pause { for_ms: 1_000 }).unwrap())),
+    ("standbys", |w, _| w.set_config(Setting::StandbyReplicas, Some(1))),
+    ("a shorter session", |w, _| w.set_config(Setting::SessionTimeout, Some(10_000))),
+    ("a leave", |w, b| drop(w.request(b.leave_request()).unwrap())),
+];
+
+/// `a` and `b` share two keys and two partitions. `a` has given a key up, and has got it back.
+fn two_workers() -> (ShardHarness, HttpMember, HttpMember) {
+    let mut w = ShardHarness::new(&[("t", 2)]);
+    send(&mut w, change(&["acme"], &[])).unwrap();
+    let [mut a, mut b] = ["a", "b"].map(|id| HttpMember::new(id, &[KEYS_TOPIC, "t"]));
+    let mut join = Heartbeat { rebalance_timeout_ms: Some(3_000), ..a.join_request() };
+    join.profile.prepares = true;
+    a.apply(&w.heartbeat(join).unwrap());
+    w.settle(&mut [&mut a]);
+    let give_up = [(partition(&w, "acme"), "it fails".into())].into();
+    a.apply(&w.heartbeat(Heartbeat { give_up, ..states(&a) }).unwrap());
+    w.settle(&mut [&mut a]);
+    send(&mut w, change(&["bolt"], &[])).unwrap();
+    w.join(&mut b);
+    w.settle(&mut [&mut a, &mut b]);
+    (w, a, b)
+}
+
+fn assert_expires_at(w: &mut ShardHarness, id: &MemberId, at: u64, case: &str) {
+    w.advance(at - 1 - w.now.mono_ms);
+    assert!(w.group().has_member(id), "{case}");
+    w.advance(1);
+    assert!(!w.group().has_member(id), "{case}");
+}
+
+/// Rule 53. With a long poll, the dead member's last heartbeat is decided again.
+#[test]
+fn nothing_that_others_do_renews_the_session_of_a_dead_member() {
+    for (name, disturb) in DISTURBANCES {
+        for has_long_poll in [false, true] {
+            let (mut w, mut a, mut b) = two_workers();
+            w.renew(&mut a);
+            let expires_at = w.now.mono_ms + 15_000;
+            if has_long_poll {
+                w.start_long_poll(&a, 4_000);
+            }
+            w.advance(2_000);
+            w.renew(&mut b);
+            disturb(&mut w, &mut b);
+            assert_expires_at(&mut w, &a.id, expires_at, name);
+        }
+    }
+}
+
+#[test]
+fn lowering_the_enforced_session_does_not_renew_it() {
+    let (mut w, mut a, _) = two_stable_members(2);
+    w.set_config(Setting::SessionTimeout, Some(10_000));
+    w.renew(&mut a);
+    w.advance(1_000);
+    w.renew(&mut a);
+    let expires_at = w.now.mono_ms + 15_000;
+    assert_expires_at(&mut w, &a.id, expires_at, "the session is lowered a second earlier");
+}
+
+#[test]
+fn session_that_expires_during_a_change_of_its_member_is_not_restarted() {
+    let (mut w, a) = start(&["acme"]);
+    w.advance(14_900);
+    w.auto_commit = false;
+    let values = [("acme".into(), "red".into())].into();
+    w.send(Command::Keys(KeysCommand::Change(KeysChange { values, ..change(&["acme"], &[]) })));
+    w.advance(200);
+    w.commit_all();
+    assert!(!w.group().has_member(&a.id));
+}
+
+/// Rule 11: the response to the long poll grants the longer lease.
+#[test]
+fn longer_lease_in_the_response_to_a_long_poll_restarts_the_session() {
+    let (mut w, a, _) = two_stable_members(2);
+    let poll = w.start_long_poll(&a, 4_000);
+    w.advance(1_000);
+    w.set_config(Setting::SessionTimeout, Some(60_000));
+    let expires_at = w.now.mono_ms + 60_000;
+    w.advance(4_000);
+    let Some(Ok(Response::Heartbeat(view))) = w.response(poll) else { panic!("no response") };
+    assert_eq!(view.session_timeout_ms, 60_000);
+    assert_expires_at(&mut w, &a.id, expires_at, "a longer lease");
+}
+
+#[test]
+fn conversions_do_not_renew_the_session_of_a_dead_classic_member() {
+    for conversions in 1..=4 {
+        let mut w = conversion::harness(|_| {});
+        let mut dead = ClassicClient::consumer(1);
+        conversion::stable_group(&mut w, &mut [&mut dead], &[&[0, 1, 2, 3]]);
+        let session_ms = w.group().as_classic().unwrap().members[&dead.id].session_timeout_ms;
+        let expires_at = w.now.mono_ms + session_ms;
+        for epoch in [0, -1].into_iter().cycle().take(conversions) {
+            w.advance(1_000);
+            w.request(conversion::consumer_request("new", epoch, Some(&[]))).unwrap();
+            assert_eq!(w.group().is_classic(), epoch == -1);
+        }
+        assert_expires_at(&mut w, &dead.id, expires_at, &format!("{conversions} conversions"));
+    }
+}
+
+#[test]
+fn new_generation_does_not_renew_the_session_of_a_static_member_that_has_not_joined() {
+    let mut w = conversion::harness(|_| {});
+    let [mut alive, mut dead] = ["alive", "dead"].map(|instance| ClassicClient {
+        session_ms: 45_000,
+        rebalance_ms: 5_000,
+        ..ClassicClient::with_instance(instance)
+    });
+    conversion::stable_group(&mut w, &mut [&mut alive, &mut dead], &[&[0], &[1]]);
+    w.request(dead.heartbeat()).unwrap();
+    let expires_at = w.now.mono_ms + 45_000;
+    w.request(Command::Rebalance).unwrap();
+    let join = w.send(alive.join());
+    w.advance(5_000);
+    assert_eq!(alive.joined(w.response(join).unwrap()).members.len(), 2);
+    let session = |t: &Timer| *t == Timer::ExpireClassicSession { member: dead.id.clone() };
+    assert_eq!(deadline(&w, session), Some(expires_at));
 }

@@ -1,5 +1,5 @@
 //! The rules for deliberate differences from the recorded Kafka. A rule predicts what Baton does
-//! from what Kafka did. Any other difference stays unexplained. There are at most 13 rules.
+//! from what Kafka did. Any other difference stays unexplained.
 
 use super::by_name::{self, ByName, HeartbeatInput, Part};
 use serde_json::{Value, json};

@@ -8,6 +8,7 @@ use super::{
     by_name::HeartbeatInput,
     classic, consumer, conversion_differences,
     kafka_bugs::{self, FormerPlace, Instances, SubscriptionType},
+    kept_sessions::{KEPT_SESSION, KeptSessions},
     liveness_bugs,
     member_symbols::MemberSymbols,
     rules::KnownDifferences,
@@ -74,6 +75,7 @@ pub struct TraceReplay {
     pub follows_unused_id: bool,
     /// The member that computes the assignment has returned to partitions without an owner.
     pub returns_to_unassigned: bool,
+    pub kept_sessions: KeptSessions,
     /// The time limit of a join phase is passing.
     join_timed_out: bool,
     /// An error of a rule, reported by the next step.
@@ -100,6 +102,7 @@ impl TraceReplay {
             members_max: limits.members_max,
             follows_unused_id: false,
             returns_to_unassigned: false,
+            kept_sessions: KeptSessions::default(),
             join_timed_out: false,
             harness: pass.prepare(ShardHarness::starting_at(START, limits)),
             waiting: BTreeMap::new(),
@@ -171,7 +174,9 @@ impl TraceReplay {
     }
     /// Carries out all actions of the shard.
     fn run_actions(&mut self) {
+        let timers = self.harness.shard.due_timers(u64::MAX);
         while let Some(mut entry) = self.harness.next_entry() {
+            self.kept_sessions.note_entry(&entry, &timers);
             self.follows_unused_id |= liveness_bugs::waits_for_id(
                 &entry,
                 self.harness.shard.classic_volatile_state(&"g".into()),

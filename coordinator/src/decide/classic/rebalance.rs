@@ -152,6 +152,8 @@ fn begin_sync_phase(transition: &mut Transition, timeout: u64) {
     let waiting = std::mem::take(&mut transition.volatile.joining);
     let Some(c) = transition.classic().filter(|c| !c.members.is_empty()) else { return };
     let members: Vec<MemberId> = c.members.keys().cloned().collect();
+    // A static member that has not joined may be dead, so its session keeps running.
+    let joined_members: Vec<MemberId> = waiting.keys().cloned().collect();
     let response = |(id, ticket)| {
         (
             ticket,
@@ -161,10 +163,10 @@ fn begin_sync_phase(transition: &mut Transition, timeout: u64) {
     for (ticket, response) in waiting.into_iter().map(response).collect::<Vec<_>>() {
         transition.reply(ticket, response);
     }
-    for id in members {
-        transition.restart_session(&id);
-        transition.volatile.pending_sync.insert(id);
+    for id in &joined_members {
+        transition.restart_session(id);
     }
+    transition.volatile.pending_sync.extend(members);
     transition.volatile.new_members.clear();
     transition.arm(Timer::EndSyncPhase, timeout);
 }

@@ -22,7 +22,7 @@ struct Walk {
     /// The assignment of each member in each generation.
     assignments: BTreeMap<(i32, String), Opaque>,
     term: u64,
-    /// The last start of each session: at a heartbeat, a new generation, a leader change or the join.
+    /// The last start of each session: at a heartbeat, a leader change, the join or its response.
     session_starts: BTreeMap<MemberId, u64>,
     generation: i32,
     counts: BTreeMap<&'static str, u64>,
@@ -248,6 +248,9 @@ impl Walk {
             let first = self.lists.entry(j.generation).or_insert_with(|| list.clone());
             assert_eq!(*first, list, "generation {} has two lists", j.generation);
         }
+        if j.generation != self.generation {
+            self.session_starts.insert(j.member.clone(), self.w.now.mono_ms);
+        }
         self.clients[i].adopt(&j);
         self.count("joined");
     }
@@ -293,10 +296,7 @@ impl Walk {
             );
         }
         for m in c.members.keys() {
-            let session_starts = self.session_starts.entry(m.clone()).or_insert(now);
-            if c.generation != self.generation {
-                *session_starts = now;
-            }
+            self.session_starts.entry(m.clone()).or_insert(now);
         }
         self.generation = c.generation;
         // A member without a waiting request expires after one session. Heartbeats and responses

@@ -10,6 +10,10 @@ impl TraceReplay {
         self.has_no_target = false;
         self.expire_members_without_revocation(step)?;
         self.pass(step.t);
+        if self.kept_sessions.has_expired {
+            self.rules.explained_by(KEPT_SESSION);
+            return Ok(());
+        }
         let (computed_before, subscribed_before) =
             (self.computed, self.subscription(&member_of(step)));
         let (refused, changed_step) = self.run_step(i, step)?;

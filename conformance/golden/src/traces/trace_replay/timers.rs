@@ -25,7 +25,7 @@ impl TraceReplay {
                 || self.harness.responses[answered..]
                     .iter()
                     .any(|(_, r)| !matches!(r, Err(GroupError::Unavailable { .. })));
-            for (.., timer) in &due {
+            for (deadline, _, timer) in &due {
                 // If several timers fire together, a session timer had an effect if its member is
                 // gone.
                 let effect = match timer {
@@ -39,6 +39,7 @@ impl TraceReplay {
                     _ => changed,
                 };
                 if effect && let Some(name) = self.name_of(timer) {
+                    self.kept_sessions.note_expiry(timer, *deadline);
                     // A member with several timers at the same time is removed once.
                     let (at, whose) =
                         (at.to_string(), name.split_once("timeout ").map(|(_, m)| m.to_string()));
