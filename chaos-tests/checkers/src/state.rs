@@ -11,6 +11,7 @@ mod incarnations;
 mod inheritance;
 mod key_options;
 mod keys;
+mod releases;
 mod upcoming;
 mod waivers;
 
@@ -100,6 +101,7 @@ pub struct StateChecker {
     history: history::HistoryChecker,
     keys: keys::KeyChecker,
     key_options: key_options::KeyOptionsChecker,
+    releases: releases::ReleaseChecker,
     upcoming: upcoming::UpcomingChecker,
 }
 
@@ -195,6 +197,7 @@ impl StateChecker {
         if took_effect {
             self.newly_applied.push(index);
         }
+        self.releases.index = index;
         self.batches.check_time(index, shard.state().time_ms)?;
         for batch in entry.iter().filter(|_| took_effect).flat_map(|e| &e.batches) {
             self.check_batch(batch, force, shard.group(&batch.group))?;
@@ -251,11 +254,13 @@ impl StateChecker {
                 self.waive(b, r, g, force);
                 self.inheritance.check_record(&b.group, r, g)?;
                 self.key_options.check_record(&b.group, r, g)?;
+                self.releases.check_record(&b.group, r, g)?;
             }
             let before = slot.clone().filter(|_| r.is_target());
             if let Err(broken) = apply_record(&mut slot, r, &mut 0) {
                 return violation("replay", format!("{}: {broken}", b.group));
             }
+            self.releases.follow_record(&b.group, r, slot.as_deref());
             if matches!(r, Record::Joined(_) | Record::Replaced(_)) {
                 slot.iter().try_for_each(|g| check_members_have_no_holds(&b.group, g))?;
             }
@@ -267,6 +272,7 @@ impl StateChecker {
         }
         slot.iter().try_for_each(|g| self.inheritance.check_key_offsets(&b.group, g))?;
         slot.iter().try_for_each(|g| self.key_options.check_group(&b.group, g))?;
+        slot.iter().try_for_each(|g| releases::check_maximums(&b.group, g))?;
         self.groups.insert(b.group.clone(), slot);
         Ok(())
     }

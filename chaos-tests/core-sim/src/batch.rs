@@ -4,7 +4,7 @@ use crate::{
     RunResult,
     plan::{BATCH, CLIENT_FAULTS, FAULTS, REQUIRED_EVENTS},
     request_fields, run,
-    simulation::streams,
+    simulation::{steady_changes, streams},
     totals::{RunCounts, Totals},
 };
 use anyhow::{Result, bail};
@@ -67,7 +67,13 @@ impl Summary {
     /// The events that should have occurred.
     fn missing(&self) -> Vec<&'static str> {
         let fields = request_fields::required_events();
-        let required = [CLIENT_FAULTS, REQUIRED_EVENTS, &streams::REQUIRED_EVENTS, &fields];
+        let required = [
+            CLIENT_FAULTS,
+            REQUIRED_EVENTS,
+            &streams::REQUIRED_EVENTS,
+            &steady_changes::REQUIRED_EVENTS,
+            &fields,
+        ];
         [self.totals.strict_events.missing(&[FAULTS]), self.totals.events.missing(&required)]
             .concat()
     }

@@ -84,6 +84,8 @@ pub struct HttpMember {
     /// The share of handlers that hang when they are asked to stop.
     pub hang_pct: u64,
     pub slow_ms: u64,
+    /// The handlers that always take this long to stop. Only a member with statements has such.
+    pub stop_times: BTreeMap<Partition, Ms>,
     pub rebalance_ms: u64,
     pub subscribed: BTreeSet<TopicName>,
     pub regex: Option<String>,
@@ -150,6 +152,7 @@ impl HttpMember {
             slow_pct: 0,
             hang_pct: 5,
             slow_ms: 0,
+            stop_times: BTreeMap::new(),
             rebalance_ms: 60_000,
             subscribed,
             regex: None,

@@ -1,5 +1,5 @@
 //! Runs one seed: members, network, nodes and sinks around the replicas. After the faults have
-//! ended, every group must settle.
+//! ended, every group must settle. Some runs then go on to the phase of `steady_changes`.
 
 mod aborted_polls;
 mod admin_calls;
@@ -22,6 +22,7 @@ mod rebalance_timeouts;
 mod requests;
 mod scenarios;
 mod settled;
+pub mod steady_changes;
 pub mod streams;
 mod ticketed_calls;
 mod upcoming;
@@ -150,6 +151,8 @@ pub struct Simulation {
     /// A member may have started to use a partition since the last check. Beliefs start with
     /// responses or steps of clients, and end at any time.
     belief_started: bool,
+    /// When the groups had settled after the faults.
+    settled_at: Option<Ms>,
     /// No topic is created, extended or deleted any more.
     topics_frozen: bool,
 }
@@ -158,7 +161,8 @@ pub struct Simulation {
 pub fn run(seed: u64, bug: u8, keep_log: bool) -> RunResult {
     baton_seeded_bugs::set(bug);
     let mut w = Simulation::new(seed, keep_log);
-    let played = catch_unwind(AssertUnwindSafe(|| w.run()));
+    let plan = w.plan;
+    let played = catch_unwind(AssertUnwindSafe(|| w.run(seed)));
     let result = played.unwrap_or_else(|p| {
         let text = p
             .downcast_ref::<String>()
@@ -169,7 +173,7 @@ pub fn run(seed: u64, bug: u8, keep_log: bool) -> RunResult {
     });
     baton_seeded_bugs::set(0);
     let simulated_ms = w.now;
-    let settled_after = w.now.saturating_sub(w.plan.chaos_ms);
+    let settled_after = w.settled_at.unwrap_or(w.now).saturating_sub(plan.chaos_ms);
     w.timeline.close(w.now, result.as_ref().err());
     // The digest covers the serialized state, so that a refactoring cannot change it unnoticed.
     for node in 0..w.replicas.nodes.len() {
@@ -182,7 +186,7 @@ pub fn run(seed: u64, bug: u8, keep_log: bool) -> RunResult {
         state,
         simulated_ms,
         timeline: w.timeline,
-        plan: w.plan,
+        plan,
         broken: result.err().map(|b| (w.now, b)),
         event_counts: w.event_counts,
         grants: w.checker.grant_count(),
@@ -247,6 +251,7 @@ impl Simulation {
             unseen_revision: None,
             incarnations: 0,
             belief_started: true,
+            settled_at: None,
             topics_frozen: false,
         };
         w.set_up();
@@ -334,16 +339,31 @@ impl Simulation {
         self.queue.insert((when, self.next_event), Box::new(event));
     }
 
-    fn run(&mut self) -> CheckResult {
+    fn run(&mut self, seed: u64) -> CheckResult {
+        while self.now < self.plan.chaos_ms + 6_000 - TICK {
+            self.step()?;
+        }
+        self.settle(self.plan.chaos_ms + SETTLE, Simulation::check_settled)?;
+        self.settled_at = Some(self.now);
+        let is_default = |g| self.metadata.config_of(g) == GroupConfig::default();
+        assert!(!self.plan.strict || self.groups.iter().all(is_default), "settings changed");
+        self.run_steady_changes(seed)?;
+        let (report, result) = self.call_history.check();
+        self.linearizability = report;
+        result.and_then(|()| self.check_idle_weeks())
+    }
+
+    /// Runs until `check` has passed three times in a row, and all replicas have the same state.
+    fn settle(&mut self, deadline: Ms, check: impl Fn(&Self) -> CheckResult) -> CheckResult {
         let mut settled = 0;
         loop {
             self.step()?;
-            if self.now < self.plan.chaos_ms + 6_000 || !self.now.is_multiple_of(500) {
+            if !self.now.is_multiple_of(500) {
                 continue;
             }
-            match self.check_settled() {
+            match check(self) {
                 Ok(()) => settled += 1,
-                Err(why) if self.now >= self.plan.chaos_ms + SETTLE => return Err(why),
+                Err(why) if self.now >= deadline => return Err(why),
                 Err(_) => settled = 0,
             }
             let nodes = &self.replicas.nodes;
@@ -351,14 +371,7 @@ impl Simulation {
                 if nodes.iter().any(|n| n.shard.digest() != nodes[0].shard.digest()) {
                     return violation("replicas-agree", "the replicas differ at the end");
                 }
-                let is_default = |g| self.metadata.config_of(g) == GroupConfig::default();
-                assert!(
-                    !self.plan.strict || self.groups.iter().all(is_default),
-                    "settings changed"
-                );
-                let (report, result) = self.call_history.check();
-                self.linearizability = report;
-                return result.and_then(|()| self.check_idle_weeks());
+                return Ok(());
             }
         }
     }

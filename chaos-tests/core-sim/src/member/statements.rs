@@ -136,6 +136,7 @@ impl HttpMember {
                     n if n < self.slow_pct => r.below(self.slow_ms),
                     _ => 0,
                 };
+                let time = self.stop_times.get(p).copied().unwrap_or(time);
                 s.ends.insert(p.clone(), local_now + time);
             }
         }

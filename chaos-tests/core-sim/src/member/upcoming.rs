@@ -9,6 +9,8 @@ const RETRY_MS: Ms = 3_000;
 #[derive(Clone, Debug, Default)]
 pub struct Upcoming {
     pub profile: Profile,
+    /// No preparation fails or hangs.
+    pub is_reliable: bool,
     preparations: BTreeMap<Partition, Preparation>,
     /// The member hands its partitions over until this time on its clock, then it leaves.
     pub hands_over_until: Option<Ms>,
@@ -26,13 +28,14 @@ impl Upcoming {
     /// Takes the preparations of a newer assignment. Some fail, and some hang for a long time.
     pub(super) fn follow(&mut self, v: &HeartbeatView, local_now: Ms, r: &mut Rng) {
         self.preparations.retain(|p, x| v.upcoming.get(p).is_some_and(|asked| asked.id == x.id));
+        let trouble_pct = if self.is_reliable { 0 } else { 10 };
         for (p, asked) in &v.upcoming {
             self.preparations.entry(p.clone()).or_insert_with(|| {
-                let longest = if r.pct(10) { 20_000 } else { 1_500 };
+                let longest = if r.pct(trouble_pct) { 20_000 } else { 1_500 };
                 Preparation {
                     id: asked.id,
                     ends_at: local_now + r.below(longest),
-                    fails: r.pct(10),
+                    fails: r.pct(trouble_pct),
                 }
             });
         }

@@ -34,6 +34,7 @@ impl Simulation {
         self.stall_copy_before_lock(n, call);
         let clocks = self.replicas.clocks(n, self.calls[call].stalled_at.unwrap_or(self.now));
         self.record_arrival(call);
+        self.calls[call].applied_at_arrival = self.replicas.nodes[n].applied;
         self.note_contact(n, call);
         let request = self.request(call);
         self.add_to_digest(call as u64);
@@ -237,6 +238,8 @@ impl Simulation {
         match (&c.command, result) {
             (Command::Heartbeat(h), Ok(Response::Heartbeat(v))) => {
                 self.checker.check_heartbeat_response(&c.group, v)?;
+                let sender = (&h.member, h.incarnation);
+                self.checker.check_prompt(&c.group, sender, c.applied_at_arrival)?;
                 let member = (c.group.clone(), h.member.clone(), h.incarnation);
                 let received = (v.assignment_revision.0, v.member_epoch);
                 self.responses.answered(&member, &c.last_response, received)?;
@@ -278,6 +281,7 @@ impl Simulation {
         let (c, owned) = (&self.calls[call], self.owned_partitions(call));
         for (o, (p, result)) in offsets.iter().zip(results) {
             let Err(why) = result else { continue };
+            self.check_last_commit(c, o, *why)?;
             let partition = (c.group.clone(), p.clone());
             let greatest = self.commit_numbers.get(&(partition, o.token.0)).copied();
             responses::check_refused_commit(

@@ -28,6 +28,8 @@ pub(super) struct Call {
     pub(super) recorded_calls: Vec<(Partition, CallId)>,
     /// The last known response to the member when the request arrived.
     pub(super) last_response: Floor<(u64, Epoch)>,
+    /// The leader's log index when the request arrived.
+    pub(super) applied_at_arrival: usize,
     /// The member's committed join and epoch when the heartbeat arrived.
     pub(super) member_at_arrival: Option<(AssignmentRevision, Epoch)>,
     pub(super) commit_context: Option<client_checks::CommitContext>,
@@ -71,6 +73,7 @@ impl Simulation {
             deletions,
             recorded_calls: Vec::new(),
             last_response: Floor::default(),
+            applied_at_arrival: 0,
             member_at_arrival: None,
             owned_at_arrival: BTreeSet::new(),
         });

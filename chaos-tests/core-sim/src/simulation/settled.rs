@@ -35,23 +35,22 @@ impl Simulation {
     /// Every live process is a member and uses exactly the partitions in the state, and all groups
     /// are complete.
     pub(super) fn check_settled(&self) -> CheckResult {
-        for id in &self.groups {
-            self.check_clients_settled(id)?;
-            let members: BTreeMap<&MemberId, &HttpMember> = self
-                .processes
-                .iter()
-                .filter(|p| p.alive() && p.group == *id)
-                .map(|p| (&p.id, p))
-                .collect();
-            match self.replicas.newest().shard.group(id) {
-                Some(g) => self.check_members_settled(id, g, &members)?,
-                None if members.is_empty() => {}
-                None => {
-                    return violation("live", format!("{id} does not exist, but has members"));
-                }
-            }
+        self.groups.iter().try_for_each(|id| self.check_group_settled(id))
+    }
+
+    pub(super) fn check_group_settled(&self, id: &GroupId) -> CheckResult {
+        self.check_clients_settled(id)?;
+        let members: BTreeMap<&MemberId, &HttpMember> = self
+            .processes
+            .iter()
+            .filter(|p| p.alive() && p.group == *id)
+            .map(|p| (&p.id, p))
+            .collect();
+        match self.replicas.newest().shard.group(id) {
+            Some(g) => self.check_members_settled(id, g, &members),
+            None if members.is_empty() => Ok(()),
+            None => violation("live", format!("{id} does not exist, but has members")),
         }
-        Ok(())
     }
 
     fn check_members_settled(
