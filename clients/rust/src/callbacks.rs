@@ -1,4 +1,5 @@
-//! The listener of a member, and how it is called: one callback at a time and in order.
+//! The listener of a member, and how it is called: one callback at a time, and in order for each
+//! partition.
 //!
 //! A failed callback affects only the partitions that caused the failure. If it was called for
 //! several partitions, it is retried for each one separately. A partition that the listener cannot
@@ -8,6 +9,8 @@
 //! If nothing that the member has can be prepared, the fault may be on this machine. Then the
 //! member gives all partitions up, and others get them. If the cluster does not support that, the
 //! member steps aside: it leaves the group for a while.
+
+mod backlog;
 
 use crate::{
     backoff::Backoff,
@@ -19,6 +22,7 @@ use crate::{
     panics::catch,
     partition::{Granted, Partition},
 };
+use backlog::Backlog;
 use futures_util::future::join_all;
 use std::{
     collections::BTreeMap,
@@ -42,8 +46,12 @@ const ASIDE_DOUBLINGS: u32 = 4;
 /// Why a listener cannot prepare partitions.
 pub type ListenerError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Callbacks for assignment changes. They run one at a time and in order. The member renews
-/// its lease meanwhile.
+/// Callbacks for assignment changes. They run one at a time, and the member renews its lease
+/// meanwhile.
+///
+/// Grants that arrive during a callback are passed together in one later call, and so are
+/// revocations. The callbacks of each partition keep their order: a partition that is revoked
+/// before its grant was passed on still gets `on_assigned` first.
 pub trait Listener: Send + Sync + 'static {
     /// The member owns these partitions from now on. [`Member::guard`] and [`Member::assignment`]
     /// return them once this has returned, so register tokens and open resources here.
@@ -159,42 +167,58 @@ impl<L: Listener> Callbacks<L> {
     /// A partition has guards between the end of `on_assigned` and the start of `on_revoked`. So a
     /// listener can prepare the use of a partition, for example register the token at the sink.
     async fn run(mut self, mut calls: mpsc::UnboundedReceiver<ListenerCall>) {
+        let mut backlog = Backlog::default();
         loop {
-            let retry_at = self.unprepared.values().map(|u| u.retry_at).min();
-            let pause = retry_at.unwrap_or(0).saturating_sub(clock::now());
-            let call = select! { biased;
-                call = calls.recv() => call,
-                () = sleep(Duration::from_nanos(pause)), if retry_at.is_some() => {
-                    self.retry().await;
-                    continue;
-                }
-            };
-            match call {
-                Some(ListenerCall::Assigned(guards)) => self.assign(guards).await,
-                Some(ListenerCall::Revoked(granted)) => {
-                    let known = self.forget_unprepared(&granted);
-                    if !known.is_empty() {
-                        let guards = self.context.table.close(&known);
-                        self.revoke(&guards).await;
-                        for guard in &guards {
-                            guard.idle().await;
-                        }
-                    }
-                    self.report(Report::Finished(Callback::Revoke, granted));
-                }
-                Some(ListenerCall::Lost(granted)) => {
-                    let known = self.forget_unprepared(&granted);
-                    if !known.is_empty() {
-                        self.lose(known.into_iter().map(|(p, _)| p).collect()).await;
-                    }
-                    self.report(Report::Finished(Callback::Lost, granted));
-                }
-                // A member with a listener has no upcoming partitions.
-                Some(
-                    ListenerCall::Prepare(_) | ListenerCall::Use(_) | ListenerCall::Discard(_),
-                ) => {}
-                None => return,
+            while let Ok(call) = calls.try_recv() {
+                backlog.push(call);
             }
+            if let Some(call) = backlog.pop_merged() {
+                self.carry_out(call).await;
+                // Retries take turns with the calls, which may never stop arriving.
+                if self.next_retry().is_some_and(|at| at <= clock::now()) {
+                    self.retry().await;
+                }
+                continue;
+            }
+            let retry_at = self.next_retry();
+            let pause = retry_at.unwrap_or(0).saturating_sub(clock::now());
+            select! { biased;
+                call = calls.recv() => match call {
+                    Some(call) => backlog.push(call),
+                    None => return,
+                },
+                () = sleep(Duration::from_nanos(pause)), if retry_at.is_some() => self.retry().await,
+            }
+        }
+    }
+
+    fn next_retry(&self) -> Option<Nanos> {
+        self.unprepared.values().map(|u| u.retry_at).min()
+    }
+
+    async fn carry_out(&mut self, call: ListenerCall) {
+        match call {
+            ListenerCall::Assigned(guards) => self.assign(guards).await,
+            ListenerCall::Revoked(granted) => {
+                let known = self.forget_unprepared(&granted);
+                if !known.is_empty() {
+                    let guards = self.context.table.close(&known);
+                    self.revoke(&guards).await;
+                    for guard in &guards {
+                        guard.idle().await;
+                    }
+                }
+                self.report(Report::Finished(Callback::Revoke, granted));
+            }
+            ListenerCall::Lost(granted) => {
+                let known = self.forget_unprepared(&granted);
+                if !known.is_empty() {
+                    self.lose(known.into_iter().map(|(p, _)| p).collect()).await;
+                }
+                self.report(Report::Finished(Callback::Lost, granted));
+            }
+            // A member with a listener has no upcoming partitions.
+            ListenerCall::Prepare(_) | ListenerCall::Use(_) | ListenerCall::Discard(_) => {}
         }
     }
 

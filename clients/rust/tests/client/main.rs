@@ -3,6 +3,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod listener_backlog;
 mod listener_failures;
 mod long_polls;
 mod member;
