@@ -84,6 +84,8 @@ pub struct HttpMember {
     /// The share of handlers that hang when they are asked to stop.
     pub hang_pct: u64,
     pub slow_ms: u64,
+    /// The share of heartbeats that omit `owned`, even if they have a revocation to confirm.
+    pub omit_owned_pct: u64,
     /// The handlers that always take this long to stop. Only a member with statements has such.
     pub stop_times: BTreeMap<Partition, Ms>,
     pub rebalance_ms: u64,
@@ -152,6 +154,7 @@ impl HttpMember {
             slow_pct: 0,
             hang_pct: 5,
             slow_ms: 0,
+            omit_owned_pct: 30,
             stop_times: BTreeMap::new(),
             rebalance_ms: 60_000,
             subscribed,
@@ -319,7 +322,8 @@ impl HttpMember {
         local_now: Ms,
     ) -> Command {
         let complete = self.owned.len() == self.target.len() || self.stopping;
-        let owned = (!(complete && r.pct(30))).then(|| self.owned.keys().cloned().collect());
+        let omits_owned = complete && r.pct(self.omit_owned_pct);
+        let owned = (!omits_owned).then(|| self.owned.keys().cloned().collect());
         // With a revision from before its join, the request would count as a late copy.
         let send_subscription = self.subscription_unconfirmed && self.applied == self.received;
         if send_subscription {

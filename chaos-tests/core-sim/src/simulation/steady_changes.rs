@@ -213,6 +213,8 @@ impl Simulation {
         p.slow_pct = 100;
         p.slow_ms = phase.setup.stop_ms;
         p.hang_pct = 0;
+        // No time limit can hold for a worker that withholds its confirmations.
+        p.omit_owned_pct = 0;
         p.wait_ms = if self.rng.pct(50) { 800 } else { 0 };
         p.statements.known = true;
         p.preferences.assignor = Some(phase.setup.assignor.into());
