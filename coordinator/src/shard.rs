@@ -30,6 +30,7 @@ mod leadership;
 mod leaves;
 mod load;
 mod long_polls;
+mod long_reads;
 mod memory;
 mod queued;
 mod replica;
