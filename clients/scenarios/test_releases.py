@@ -57,7 +57,10 @@ def test_a_full_worker_starts_its_next_key_after_the_release(server, worker, nam
     process.wait_for("start", 2)
     change(server, name, add=["cask"], remove=["acme"])
     wait_until(lambda: keys_of_member(server, name, "pending_revocation") == ["acme"])
-    assert keys_of_member(server, name, "target") == ["bolt", "cask"]
+    wait_until(lambda: keys_of_member(server, name, "target") == ["bolt", "cask"])
+    # Five turns of a worker in another group: a grant would be through by now.
+    change(server, f"{name}-clock", add=["tick"])
+    worker("loop", GROUP=f"{name}-clock", TOPIC="").wait_for("use", 5)
     assert keys_of_member(server, name, "assigned") == ["bolt"]
 
     process.create("finish")
