@@ -7,7 +7,7 @@ use openraft::vote::RaftLeaderId;
 
 use super::{Cache, GroupLogStore};
 use crate::ids::NodeId;
-use crate::log_slots::{Removal, SLOT_COMMITTED, SLOT_REMOVAL, SLOT_VOTE};
+use crate::log_slots::{Removal, SLOT_COMMITTED, SLOT_PURGED, SLOT_REMOVAL, SLOT_VOTE};
 use crate::types::{LogId, Vote};
 
 impl Cache {
@@ -22,9 +22,21 @@ impl GroupLogStore {
     /// Makes the log of `node` one that openraft can start with. `state` is the last entry in the
     /// checkpoint or the snapshot.
     pub async fn repair(&self, node: NodeId, state: Option<LogId>) -> io::Result<()> {
-        let mut records = Vec::from_iter(self.finish_purge());
+        let mut records = Vec::from_iter(self.finish_installation(state)?);
+        records.extend(self.finish_purge());
         records.extend(self.note_missing_entries(node, state)?);
         if records.is_empty() { Ok(()) } else { self.write_durably(records).await }
+    }
+
+    /// Begins the purge of a log that ends before the leader's snapshot (`safety.md` 28). openraft
+    /// would keep that log if its last entry has a later term than the snapshot.
+    fn finish_installation(&self, state: Option<LogId>) -> io::Result<Option<WalRecord>> {
+        let mut cache = self.lock();
+        let is_beyond_log = |id: &LogId| cache.last().is_none_or(|last| last.index < id.index);
+        let installed = state.filter(|id| cache.announced == state && is_beyond_log(id));
+        let Some(installed) = installed else { return Ok(None) };
+        cache.purged = Some(installed);
+        self.meta(SLOT_PURGED, &installed).map(Some)
     }
 
     /// A purge has two records, and a crash may keep only the first if they are in different frames.

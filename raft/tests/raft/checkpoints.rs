@@ -99,8 +99,8 @@ struct Process {
 }
 
 impl Disks {
-    /// Starts a process: loads the checkpoint or the snapshot, then replays the log after it.
-    async fn start(&self) -> Result<Process, RaftStartError> {
+    /// Loads the checkpoint or the snapshot, as a node does before it starts openraft.
+    async fn load(&self) -> Result<Process, RaftStartError> {
         let (wal, logs) = open(self.log.mount());
         let store = GroupLogStore::open(
             0,
@@ -111,7 +111,7 @@ impl Disks {
         let machine = Machine::default();
         let checkpoints = CheckpointStore::open(&self.state.mount(), IDENT, 0..1).unwrap();
         let file = Arc::new(SnapshotDir::new(self.snapshots.mount(), 0));
-        let adapter = StateMachineAdapter::open(
+        let mut adapter = StateMachineAdapter::open(
             0,
             Box::new(RaisedMachine(machine.clone(), None)),
             group_checkpoint(&checkpoints, 0).unwrap(),
@@ -119,7 +119,13 @@ impl Disks {
             store.clone(),
         )
         .await?;
-        let mut process = Process { store, adapter, machine };
+        store.repair(1, adapter.applied_state().await.unwrap().0).await.unwrap();
+        Ok(Process { store, adapter, machine })
+    }
+
+    /// Starts a process: loads its state, then replays the log after it.
+    async fn start(&self) -> Result<Process, RaftStartError> {
+        let mut process = self.load().await?;
         let (applied, _) = process.adapter.applied_state().await.unwrap();
         let from = applied.map_or(0, |id| id.index + 1);
         {
@@ -131,12 +137,7 @@ impl Disks {
             );
         }
         let last = process.last().await;
-        if last < from {
-            // As in openraft: the log continues after the snapshot.
-            process.store.purge(log_id(from - 1)).await.unwrap();
-        } else {
-            process.apply(from, last).await;
-        }
+        process.apply(from, last).await;
         Ok(process)
     }
 

@@ -2,6 +2,7 @@
 
 use baton_raft::internal::Removal;
 use futures_util::FutureExt;
+use openraft::{StorageHelper, impls::leader_id_std::LeaderId};
 
 use super::*;
 
@@ -37,4 +38,26 @@ async fn start_waits_for_the_space_to_rebuild_a_checkpoint() {
     assert!(start.as_mut().now_or_never().is_none());
     disks.state.set_full(false);
     assert_eq!(start.await.unwrap().machine.state.lock().unwrap().chain, chain(50));
+}
+
+/// The follower crashes before its log is purged. That log ends with an entry of a deposed leader,
+/// whose term is above the snapshot's (`safety.md` 28).
+#[tokio::test]
+async fn installed_snapshot_replaces_a_shorter_log_of_a_later_term() {
+    let mut leader = disks_after_a_run().await.start().await.unwrap();
+    let snapshot = leader.adapter.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    let disks = Disks::default();
+    let mut follower = disks.start().await.unwrap();
+    let stale = Entry { log_id: LogId::new(LeaderId::new(2, 3).to_committed(), 1), ..entry(1) };
+    follower.store.append([entry(0), stale], IOFlushed::noop()).await.unwrap();
+    follower.adapter.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
+    drop(follower);
+    disks.crash(&mut Rng(1));
+
+    let Process { mut store, mut adapter, .. } = disks.load().await.unwrap();
+    StorageHelper::new(&mut store, &mut adapter).with_id(1).get_initial_state().await.unwrap();
+    store.append([entry(50)], IOFlushed::noop()).await.unwrap();
+    store.barrier().await.expect("the log continues after the snapshot");
+    drop((store, adapter));
+    assert_eq!(disks.start().await.unwrap().machine.state.lock().unwrap().chain, chain(51));
 }
