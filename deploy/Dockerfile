@@ -1,5 +1,5 @@
 # An image that contains only the static binary. Build it from the root of the repository:
-#   docker build -f deploy/Dockerfile -t baton:0.9.0 .
+#   docker build -f deploy/Dockerfile -t baton:0.10.0 .
 # `cargo xtask release` creates the same image from its own binary, without Docker.
 FROM rust:1.100-bookworm AS build
 WORKDIR /src

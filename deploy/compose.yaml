@@ -4,7 +4,7 @@
 # The addresses are fixed, because BATON_PEERS must stay valid after a restart.
 x-node: &node
   build: {context: .., dockerfile: deploy/Dockerfile}
-  image: baton:0.9.0
+  image: baton:0.10.0
   read_only: true
   restart: unless-stopped
   stop_grace_period: 15s

@@ -26,7 +26,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: baton
-      image: baton:0.9.0
+      image: baton:0.10.0
       # The image has no `sleep`, so a throwaway node on loopback keeps the pod running.
       args: [dev, --nodes=1, --http-port=0, --data=/tmp/idle]
       resources:

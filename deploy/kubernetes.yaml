@@ -110,7 +110,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: baton}
       containers:
         - name: baton
-          image: baton:0.9.0
+          image: baton:0.10.0
           args: [serve, "--config=/etc/baton-nodes/$(POD_NAME).toml"]
           # The settings for Kafka clients, if kubernetes-kafka.yaml has been applied.
           envFrom: [{configMapRef: {name: baton-kafka, optional: true}}]

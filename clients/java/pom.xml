@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>baton</groupId>
   <artifactId>baton-client</artifactId>
-  <version>0.9.0</version>
+  <version>0.10.0</version>
   <name>Baton for Java</name>
   <description>Runs one handler for each key or partition, in one process at a time.</description>
 

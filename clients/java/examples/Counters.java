@@ -40,8 +40,8 @@ import java.util.concurrent.TimeUnit;
  *
  * <pre>
  * baton keys add counters acme bolt cato
- * java -cp baton-client-0.9.0.jar Counters.java serve 8001     # start more, on other ports
- * java -cp baton-client-0.9.0.jar Counters.java call acme bolt cato
+ * java -cp baton-client-0.10.0.jar Counters.java serve 8001     # start more, on other ports
+ * java -cp baton-client-0.10.0.jar Counters.java call acme bolt cato
  * </pre>
  *
  * <p>With DATABASE_URL, such as postgresql://me@localhost/shop, the counts are stored in

@@ -19,7 +19,7 @@
     <dependency>
       <groupId>baton</groupId>
       <artifactId>baton-client</artifactId>
-      <version>0.9.0</version>
+      <version>0.10.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>

@@ -70,4 +70,4 @@ __all__ = [
     "run",
     "singleton",
 ]
-__version__ = "0.9.0"
+__version__ = "0.10.0"

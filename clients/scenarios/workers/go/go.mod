@@ -3,7 +3,7 @@ module scenarios
 go 1.27
 
 require (
-	baton v0.9.0
+	baton v0.10.0
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/lib/pq v1.12.3
 )
