@@ -9,9 +9,7 @@ use crate::{
 };
 use baton_api_types::MetaQuery;
 use baton_coordinator::{
-    command::GroupError,
     command::{Command, Request, Response},
-    types::encoding::FeatureLevel,
     types::ids::GroupId,
 };
 use baton_node::is_in_large_read;
@@ -58,14 +56,6 @@ pub(crate) async fn request_group_at<B: Backend>(
 ) -> Result<Response, ApiError> {
     let min_meta_revision = q.min_meta_revision.unwrap_or(0);
     send(node, Request { min_meta_revision, ..request(group, command) }, timeout_ms).await
-}
-
-/// Refuses values and pools during an upgrade, because a leader that runs Baton 0.8 would ignore them.
-pub(crate) fn require_values_and_pools<B: Backend>(node: &B) -> Result<(), ApiError> {
-    if node.metadata().feature_level < FeatureLevel::V0_9 {
-        return Err(crate::backend::BackendError::Group(GroupError::UpgradeIncomplete).into());
-    }
-    Ok(())
 }
 
 fn request(group: String, command: Command) -> Request {

@@ -167,7 +167,7 @@ async fn respond<B: Backend>(
         if let Err(refusal) = admit(node, request.method(), request.uri().path()).await {
             return ApiError::from(refusal).into_response();
         }
-        let ticket = match ticket_header::ticket_of(node, &request) {
+        let ticket = match ticket_header::ticket_of(&request) {
             Ok(ticket) => ticket,
             Err(refusal) => return refusal.into_response(),
         };

@@ -1,4 +1,4 @@
-"""What age.py and grown.py share: options, measurements and checks."""
+"""The options, measurements and checks of age.py."""
 
 import argparse
 import os

@@ -1,4 +1,4 @@
-"""Nodes of this version exit beside a node of 0.7, and leave the data as it is.
+"""Nodes of this version exit beside a node of 0.8, and leave the data as it is.
 
 `cargo xtask soak upgrade` runs this script, with the old server in `OLD_BATON`.
 """
@@ -10,7 +10,7 @@ from pathlib import Path
 
 from cluster import BATON, Cluster, run_cases, wait_until
 
-OLD_LEVEL = 8
+OLD_LEVEL = 9
 
 
 def upgrade(count: int) -> Callable[[Path], None]:
@@ -27,7 +27,7 @@ def upgrade(count: int) -> Callable[[Path], None]:
             node.start()
         for node in upgraded:
             assert node.process and node.process.wait(120) != 0, "the node has not failed"
-            assert "runs a version before 0.8" in node.log.read_text(), "the log lacks the reason"
+            assert "runs a version before 0.9" in node.log.read_text(), "the log lacks the reason"
 
         for node in upgraded:
             node.binary = os.environ["OLD_BATON"]

@@ -9,7 +9,6 @@ use crate::{
 use baton_api_types::{ClusterProblem, ClusterView, NodeView, ShardView, Usage};
 use serde::Deserialize;
 use serde_json::Value;
-use std::collections::BTreeSet;
 
 /// The same as in the alert BatonClockWrong.
 const CLOCK_OFFSET_MAX_MS: u64 = 5_000;
@@ -134,7 +133,7 @@ fn spare_text(cluster: &ClusterView) -> String {
     if let Some(lost) = lost_quorum(cluster) {
         return lost;
     }
-    let spare = cluster.spare_nodes.map_or_else(|| computed_spare_nodes(cluster), |n| n as i64);
+    let spare = cluster.spare_nodes.unwrap_or(0);
     let has_dead = cluster.nodes.iter().any(|n| !n.alive);
     match spare {
         1.. if cluster.nodes.iter().any(|n| n.sickness.is_some()) => {
@@ -367,18 +366,6 @@ fn shard_row(s: &ShardView) -> Vec<String> {
         s.applied.to_string(),
         s.stopped.clone().unwrap_or_default(),
     ]
-}
-
-/// How many more nodes may fail while every shard keeps a majority of its voters, for servers that
-/// do not say it.
-fn computed_spare_nodes(cluster: &ClusterView) -> i64 {
-    let alive: BTreeSet<u64> =
-        cluster.nodes.iter().filter(|n| n.alive).map(|n| n.node_id).collect();
-    let spare = |s: &ShardView| {
-        let living = s.voters.iter().filter(|v| alive.contains(v)).count();
-        living as i64 - (s.voters.len() / 2 + 1) as i64
-    };
-    cluster.shards.iter().chain([&cluster.meta]).map(spare).min().unwrap_or(0)
 }
 
 #[cfg(test)]

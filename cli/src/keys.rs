@@ -209,11 +209,7 @@ fn add(
 ) -> Result<Exit, Failure> {
     let new_key = |key| NewKey { key, weight, value: value.clone(), pool: pool.clone() };
     let patch = KeysPatch { add: names.into_iter().map(new_key).collect(), ..KeysPatch::default() };
-    let mut query = format!("/keys?restore={restore}");
-    // Baton 0.8 refuses these parameters.
-    if force || dry_run {
-        query += &format!("&force={force}&dry_run={dry_run}");
-    }
+    let query = format!("/keys?restore={restore}&force={force}&dry_run={dry_run}");
     let changed = change(api, Method::PATCH, &path(group, &query), &patch)?;
     if let Some(reason) = &changed.needs_force {
         return refuse(api, group, &changed, code::FORCE_REQUIRED, reason);

@@ -214,7 +214,7 @@ fn reset(
         return declined(api);
     }
     let offset = |p: &i32| CommitOffset { partition: Some(*p), ..new.clone() };
-    // In Baton 0.8, a leader that still knows a deleted topic of this name would lose the offsets.
+    // The leader must know the topic that the user has seen, not a deleted one of that name.
     let query = revision.map(|n| format!("?min_meta_revision={n}")).unwrap_or_default();
     commit(api, &(path(group, None) + &query), chosen.iter().map(offset).collect())
 }

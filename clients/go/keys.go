@@ -23,7 +23,7 @@ const (
 // is atomic, and is retried for 30 s or until its context is done. Keys is safe for concurrent use.
 //
 // Once a call has returned, none of its attempts can undo a later change, unless its context was
-// cancelled or the cluster runs Baton 0.8. For that, it can exceed its deadline by one round trip.
+// cancelled. For that, it can exceed its deadline by one round trip.
 type Keys struct {
 	client    *transport.Client
 	groupPath string
@@ -94,7 +94,6 @@ func (k *Keys) WithRestore(restore bool) *Keys {
 	return &changed
 }
 
-// query always states restore, because the default of Baton 0.8 is false.
 func (k *Keys) query(force bool) string {
 	query := "?restore=" + strconv.FormatBool(k.restore)
 	if force {

@@ -1,4 +1,4 @@
-"""Runs the tests of each release since 0.8.0 with today's libraries and server.
+"""Runs the tests of each release since 0.9.0 with today's libraries and server.
 
 The tests are unchanged, except for the edits in upgrade_steps.py. Only those in differences.txt
 may fail. `cargo xtask soak compatibility` starts this script.
@@ -22,7 +22,7 @@ from upgrade_steps import apply_upgrade_steps
 
 # The commit of each released version, oldest first.
 COMMITS = dict(re.findall(r"^(\d\S*) (\w+)$", (ROOT / "xtask/releases.txt").read_text(), re.M))
-RELEASES = list(COMMITS)[list(COMMITS).index("0.8.0") :]
+RELEASES = list(COMMITS)[list(COMMITS).index("0.9.0") :]
 # The files that come from today. Tests, workers, examples and documents come from the release.
 # The vectors record the internal steps of today's state machine, so they belong to the libraries.
 LIBRARY = re.compile(

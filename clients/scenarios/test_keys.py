@@ -220,20 +220,20 @@ def test_no_request_of_a_change_that_timed_out_undoes_its_reversal(
 def test_a_change_goes_without_a_ticket_if_the_cluster_issues_none(
     server: Server, change: Change, name: str
 ) -> None:
-    # Version 0.8 with an administrator's and a member's token, and an unfinished upgrade.
+    # A mock server, and 0.9 during its upgrade. Any other refusal of a ticket ends the call.
     expected = {
         "not-found pass": "ok",
-        "forbidden pass": "ok",
+        "forbidden pass": "FORBIDDEN",
         "null pass": "ok",
         "not-found late not-found pass": "ok",
-        "forbidden forbidden": "FORBIDDEN",
     }
     with each_change(server, name, list(expected)) as (calls, address):
         found = outcomes(change(map(str, calls), BATON_SERVERS=address), len(calls))
     for call in calls:
         assert found[str(call)] == expected[" ".join(call.steps)]
-        assert is_done(server, call) == (found[str(call)] == "ok")
-        assert set(call.tickets_sent()) == {None}
+        is_ok = found[str(call)] == "ok"
+        assert is_done(server, call) == is_ok
+        assert set(call.tickets_sent()) == ({None} if is_ok else set())
 
 
 def test_the_token_of_a_member_changes_keys(change: Change, tmp_path: Path) -> None:

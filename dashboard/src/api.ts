@@ -108,15 +108,7 @@ function ticketsPath(method: string, path: string): string | null {
 async function fetchTicket(path: string): Promise<string | null> {
   // The ticket expires a tenth early, because clocks drift.
   const body = { valid_for_ms: TIMEOUT_MS * 0.9 };
-  try {
-    return (await exchange<{ ticket: string | null }>('POST', path, body, {})).ticket;
-  } catch (error) {
-    // A node of version 0.8 responds with one of these.
-    const isOld =
-      error instanceof ApiError && error.problem.code && [403, 404].includes(error.status);
-    if (isOld) return null;
-    throw error;
-  }
+  return (await exchange<{ ticket: string | null }>('POST', path, body, {})).ticket;
 }
 
 async function exchange<T>(

@@ -1,19 +1,12 @@
 // Conclusions from the state of the cluster.
 import { duration } from './format.ts';
-import type { ClusterView, NodeView, ShardView } from './types.ts';
+import type { ClusterView, NodeView } from './types.ts';
 
-const majority = (voters: number) => Math.floor(voters / 2) + 1;
 const allShards = (c: ClusterView) => [c.meta, ...c.shards];
 
 /** How many more nodes can fail before a shard loses its quorum. Negative: one has lost it. */
 export function spareNodes(c: ClusterView): number {
-  if (allShards(c).every((s) => s.quorum) && c.spare_nodes != null) return c.spare_nodes;
-  const alive = new Set(c.nodes.filter((n) => n.alive).map((n) => n.node_id));
-  const spare = (s: ShardView) =>
-    s.quorum
-      ? Math.max(0, s.voters.filter((v) => alive.has(v)).length - majority(s.voters.length))
-      : -1;
-  return Math.min(...allShards(c).map(spare));
+  return allShards(c).every((s) => s.quorum) ? (c.spare_nodes ?? 0) : -1;
 }
 
 export function clusterSummary(c: ClusterView) {

@@ -34,10 +34,6 @@ const COURSE = new Set(['moved', 'revoking', 'assigned', 'generation', 'stable']
 export const standsStill = (s: Segment | undefined) =>
   s?.kind === 'silent' || s?.kind === 'unowned';
 
-/** How long ago a member was heard when its group was described. Older nodes tell only the rest. */
-export const lastHeartbeatAge = (m: MemberView, sessionMs: number) =>
-  m.since_heartbeat_ms ?? Math.max(0, sessionMs - m.session_remaining_ms);
-
 /**
  * The members that send no heartbeats, as the coordinator names them. It is the only one that waits
  * for a partition which its member is to keep.
@@ -68,7 +64,6 @@ export interface Snapshot {
   records: HistoryRecord[];
   /** Older records were dropped. */
   isTruncated: boolean;
-  sessionMs: number;
   /** When the view was read, in the time of the node. */
   readAt: number;
 }
@@ -90,12 +85,12 @@ export function buildLanes(snapshot: Snapshot): Lane[] {
 }
 
 /** The description of the group is newer than the history, and says more about the present. */
-function addCurrentState(replay: Replay, { view, owners, records, sessionMs, readAt }: Snapshot) {
+function addCurrentState(replay: Replay, { view, owners, records, readAt }: Snapshot) {
   const silent = silentMembers(view);
   const silentSince = new Map(
     view.members
       .filter((m) => silent.has(m.member_id))
-      .map((m) => [m.member_id, readAt - lastHeartbeatAge(m, sessionMs)]),
+      .map((m) => [m.member_id, readAt - m.since_heartbeat_ms]),
   );
   const suspended = new Map(view.health?.suspended.map((s) => [s.key, s.at_ms]));
   const listsAll = suspended.size >= (view.health?.suspended_count ?? 0);

@@ -36,6 +36,7 @@ export interface Route {
 }
 
 export interface GroupDetail extends Snapshot {
+  sessionMs: number;
   /** Value of `since` for the next records. */
   next: number;
   /** Those that the responding node has seen since its start. */

@@ -11,7 +11,7 @@ import {
   suggest,
   time,
 } from './format.ts';
-import { lastHeartbeatAge, silentMembers } from './ownership.ts';
+import { silentMembers } from './ownership.ts';
 import type { GroupDetail } from './store.ts';
 import type { GroupHealth } from './types.ts';
 
@@ -58,7 +58,7 @@ export function explain(detail: GroupDetail, now: number): Reason[] {
   const silent = silentMembers(g);
   for (const m of g.members) {
     if (!silent.has(m.member_id)) continue;
-    const silence = lastHeartbeatAge(m, detail.sessionMs) + age;
+    const silence = m.since_heartbeat_ms + age;
     const partitions = listPartitions(m.assigned);
     reasons.push({
       text: `${host(m.member_id)} has sent no heartbeat for ${duration(silence)}${partitions && `; it owns ${partitions}`}.`,

@@ -52,17 +52,11 @@ test('reads and plans need no ticket', async (t) => {
   assert.deepEqual(requests.flat(), ['/v1/groups/g/keys', null, '/v1/groups/g/plan', null]);
 });
 
-for (const response of [
-  [200, { ticket: null }],
-  [403, { code: 'FORBIDDEN' }],
-  [404, { code: 'NOT_FOUND' }],
-]) {
-  test(`a change goes without a ticket after ${JSON.stringify(response)}`, async (t) => {
-    const requests = node(t, response, DONE);
-    await call('POST', 'v1/groups/g/pause');
-    assert.deepEqual(requests[1], ['/v1/groups/g/pause', null]);
-  });
-}
+test('a change goes without a ticket if the cluster issues none', async (t) => {
+  const requests = node(t, [200, { ticket: null }], DONE);
+  await call('POST', 'v1/groups/g/pause');
+  assert.deepEqual(requests[1], ['/v1/groups/g/pause', null]);
+});
 
 for (const [status, problem, waits] of [
   [504, {}, true],

@@ -25,7 +25,7 @@ const owner = (partition, owner, state = 'assigned') => ({
   state,
   token: 1,
 });
-const member = (member_id, silence = 0) => ({ member_id, session_remaining_ms: SESSION - silence });
+const member = (member_id, silence = 0) => ({ member_id, since_heartbeat_ms: silence });
 const record = (at_ms, kind, member_id, moved = []) => ({
   revision: at_ms,
   at_ms,
@@ -35,8 +35,7 @@ const record = (at_ms, kind, member_id, moved = []) => ({
   took_ms: null,
   moved: moved.map(([partition, from, to]) => ({ topic: 't', partition, from, to })),
 });
-const replay = (view, owners, records, sessionMs, readAt) =>
-  buildLanes({ view, owners, records, sessionMs, readAt });
+const replay = (view, owners, records, readAt) => buildLanes({ view, owners, records, readAt });
 const segments = (lane) => lane.segments.map((s) => [s.from, s.kind, s.member]);
 
 test('a partition is revoked, released and assigned', () => {
@@ -50,13 +49,7 @@ test('a partition is revoked, released and assigned', () => {
     record(5_100, 'moved', 'ann', [[1, 'ann', null]]),
     record(5_200, 'moved', 'ben', [[1, null, 'ben']]),
   ];
-  const lanes = replay(
-    group([member('ann')]),
-    [owner(0, 'ann'), owner(1, 'ben')],
-    records,
-    SESSION,
-    9_000,
-  );
+  const lanes = replay(group([member('ann')]), [owner(0, 'ann'), owner(1, 'ben')], records, 9_000);
   assert.deepEqual(segments(lanes[0]), [[1_000, 'owned', 'ann']]);
   assert.deepEqual(segments(lanes[1]), [
     [1_000, 'owned', 'ann'],
@@ -72,7 +65,7 @@ test('the record of a removal tells how long the member was silent', () => {
     record(1_000, 'moved', 'ann', [[0, null, 'ann']]),
     { ...record(100_000, 'expired', 'ann'), silent_ms: 45_000 },
   ];
-  const [lane] = replay(group(), [owner(0, null, 'free')], records, SESSION, 100_500);
+  const [lane] = replay(group(), [owner(0, null, 'free')], records, 100_500);
   assert.deepEqual(segments(lane), [
     [1_000, 'owned', 'ann'],
     [55_000, 'silent', 'ann'],
@@ -93,7 +86,6 @@ test('a removed member is not taken for the owner of what others get next', () =
     group([member('ben')]),
     [owner(0, 'ben'), owner(1, 'ben')],
     records,
-    SESSION,
     200_000,
   );
   assert.deepEqual(segments(lanes[0]), [
@@ -128,7 +120,6 @@ test('the present comes from the description of the group', () => {
     group(members, 'consumer', stuck),
     owners,
     [record(40_000, 'revoking', 'ben')],
-    SESSION,
     50_000,
   );
   assert.deepEqual(
@@ -150,7 +141,7 @@ test('a classic rebalance stalls all partitions only with an eager assignor', ()
   ];
   const withAssignor = (protocol) => {
     const view = { ...group([member('ann')], 'classic'), protocol };
-    return segments(replay(view, [owner(0, 'ann')], records, SESSION, 20_000)[0]);
+    return segments(replay(view, [owner(0, 'ann')], records, 20_000)[0]);
   };
   assert.deepEqual(withAssignor('cooperative-sticky'), [
     [1_000, 'unknown', null],
@@ -178,7 +169,7 @@ test('only the partitions of a silent member count as stalled', () => {
     record(30_020, 'stable', null),
   ];
   const owners = [owner(0, 'eve'), owner(1, 'eve')];
-  const lanes = replay(group([member('eve')]), owners, records, SESSION, 31_000);
+  const lanes = replay(group([member('eve')]), owners, records, 31_000);
   const [last] = buildEpisodes(records, lanes, 31_000);
   assert.deepEqual([last.moved, last.stalled], [2, 1]);
 });
@@ -198,7 +189,7 @@ test('a key is identified by its name, not by its number', () => {
     move(8_100, 'old', 1, null, 'ben'),
   ];
   const owners = [keyed(owner(0, 'ben'), 'new'), keyed(owner(1, 'ben'), 'old')];
-  const [first, second] = replay(group(), owners, records, SESSION, 9_000);
+  const [first, second] = replay(group(), owners, records, 9_000);
   assert.deepEqual([first.keys, segments(first)], [['new'], [[3_000, 'owned', 'ben']]]);
   // The key was not stalled while it did not exist.
   assert.deepEqual([...pauses(second, 9_000)], [{ from: 8_000, to: 8_100 }]);
@@ -210,7 +201,7 @@ test('a takeover ends the ownership, without a session of silence', () => {
     record(60_000, 'takeover', 'ann'),
     record(60_010, 'moved', 'ben', [[0, null, 'ben']]),
   ];
-  const [lane] = replay(group(), [owner(0, 'ben')], records, SESSION, 61_000);
+  const [lane] = replay(group(), [owner(0, 'ben')], records, 61_000);
   assert.deepEqual([...pauses(lane, 61_000)], [{ from: 60_000, to: 60_010 }]);
 });
 
@@ -232,7 +223,7 @@ test('a preparation ends with its move, cold or cancelled, or lasts until now', 
   ];
   const owners = [owner(0, 'ben'), ...[1, 2, 3, 4].map((p) => owner(p, 'ann'))];
   const view = group([{ ...member('ben'), upcoming }]);
-  const lanes = replay(view, owners, records, SESSION, 9_000);
+  const lanes = replay(view, owners, records, 9_000);
   assert.deepEqual(
     lanes.map((lane) => lane.preparations.flatMap((p) => [p.from, p.to, p.isCold])),
     [
@@ -259,9 +250,7 @@ test('a suspended key is not stalled', () => {
     { ...record(8_000, 'keys_resumed', null), keys: ['acme'] },
   ];
   const free = [{ ...key, owner: null, state: 'free' }];
-  const stalls = (view, records) => [
-    ...pauses(replay(view, free, records, SESSION, 9_000)[0], 9_000),
-  ];
+  const stalls = (view, records) => [...pauses(replay(view, free, records, 9_000)[0], 9_000)];
   assert.deepEqual(stalls(group(), records), [{ from: 8_000, to: 9_000 }]);
   assert.deepEqual(
     stalls(

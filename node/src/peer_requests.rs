@@ -33,7 +33,7 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
         let reason = "this version cannot read the request".into();
         return encode(FeatureLevel::OLDEST, &PeerResponse::NotExecuted(reason));
     };
-    // A status always has level 1, and so does the registration of a node that runs 0.8.
+    // A status always has level 1, and a new node that runs 0.9 registers at level 9.
     let is_exempt = matches!(request, PeerRequest::Ping(_) | PeerRequest::Meta(_));
     if level < FeatureLevel::OLDEST_SERVED && !is_exempt {
         let reason = "the cluster has raised its feature level: retry".into();
@@ -43,7 +43,7 @@ pub async fn handle_peer_request(inner: &Arc<Inner>, from: NodeId, body: Vec<u8>
     // Boxed to keep the future of a long poll small.
     match request {
         request if size > SMALL_READ_MAX => Box::pin(read(inner, from, level, request, size)).await,
-        PeerRequest::Request(request) => encode(level, &execute(inner, level, request).await),
+        PeerRequest::Request(request) => encode(level, &execute(inner, request).await),
         request => Box::pin(answer(inner, from, level, request, &body)).await,
     }
 }
@@ -72,10 +72,8 @@ async fn read(
     }
 }
 
-async fn execute(inner: &Inner, level: FeatureLevel, mut request: Box<Request>) -> PeerResponse {
-    if level >= FeatureLevel::V0_9
-        && let Err(Overloaded { retry_after_ms }) = inner.admit_forwarded(&mut request).await
-    {
+async fn execute(inner: &Inner, mut request: Box<Request>) -> PeerResponse {
+    if let Err(Overloaded { retry_after_ms }) = inner.admit_forwarded(&mut request).await {
         return PeerResponse::Overloaded { retry_after_ms };
     }
     let wait = waiting_time(&request);
@@ -100,7 +98,7 @@ async fn answer(
             let own = inner.own_status();
             return encode_status(&PeerResponse::Pong(own.clone()), &own);
         }
-        PeerRequest::Request(request) => execute(inner, level, request).await,
+        PeerRequest::Request(request) => execute(inner, request).await,
         PeerRequest::Meta(_)
         | PeerRequest::MetaWithTicket(..)
         | PeerRequest::MetaTicket(_)

@@ -131,7 +131,6 @@ const PARTS: &[Part] = &[
     },
     Part { name: "overload", what: "workers survive a lack of CPU time", run: age::overload },
     Part { name: "age", what: "memory and disk level off over a year of use", run: age::run },
-    Part { name: "grown", what: "upgrade of a cluster that has outgrown 1 GiB", run: age::upgrade },
     Part {
         name: "dns",
         what: "nodes restart and move without DNS",
@@ -261,7 +260,7 @@ pub fn members() -> Result<()> {
 
 fn upgrades() -> Result<()> {
     // The last release that this version does not serve beside.
-    let old = build_commit(releases::commit("0.7.0")?, "dev")?.join("debug/baton");
+    let old = build_commit(releases::commit("0.8.0")?, "dev")?.join("debug/baton");
     cargo("build -p baton-server")?;
     runbook::python(
         std::process::Command::new("python3")

@@ -24,7 +24,6 @@ use baton_coordinator::{
     types::ids::{GroupId, MemberId},
     types::{
         config::Setting,
-        encoding::FeatureLevel,
         topics::{MetaCommand, Metadata},
     },
 };
@@ -65,9 +64,7 @@ async fn topology<B: Backend>(node: &B, view: &View) -> Result<Option<StreamsVie
 }
 
 async fn view<B: Backend>(node: &B, group: String, q: DescribeQuery) -> Result<View, ApiError> {
-    // During an upgrade, the leader may only know how to describe all keys.
-    let key = q.key.filter(|_| node.metadata().feature_level >= FeatureLevel::V0_9);
-    let command = key.map_or(Command::Describe, |key| {
+    let command = q.key.map_or(Command::Describe, |key| {
         let (prefix, listing) = (String::new(), Listing::Description);
         Command::Keys(KeysCommand::List { prefix, first: key.into(), limit: 1, listing })
     });

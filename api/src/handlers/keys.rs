@@ -6,7 +6,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::{request_group, request_group_slowly, require_values_and_pools},
+    group_request::{request_group, request_group_slowly},
     json::Json,
     limits::{KEYS_BODY_MAX, PAGE_MAX},
     outdated::{OutdatedMark, mark_if_outdated},
@@ -35,10 +35,7 @@ pub async fn list<B: Backend>(
         let listing = if q.suspended { Listing::Suspended } else { Listing::All };
         let first = after.as_str().into();
         let items = read(&node, group, prefix, first, limit + LOOKAHEAD, listing).await?;
-        let mut page = page(items, |item| &item.view.key, &after, limit);
-        // A leader that runs Baton 0.8 lists all keys.
-        page.items.retain(|item| !q.suspended || item.suspended.is_some());
-        Payload::json(&page)
+        Payload::json(&page(items, |item| &item.view.key, &after, limit))
     };
     reader.respond(size, read).await
 }
@@ -171,9 +168,6 @@ async fn change<B: Backend>(
     group: String,
     change: KeysChange,
 ) -> Result<Json<KeysChangeDetails>, ApiError> {
-    if !change.values.is_empty() || !change.pools.is_empty() {
-        require_values_and_pools(node)?;
-    }
     let restores = change.restores;
     let v = send_audited(caller, node, group, change).await?;
     let keys = v.returned.into_iter().map(removed_key).collect();

@@ -5,7 +5,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InPath, InQuery},
-    group_request::{request_group, require_values_and_pools},
+    group_request::request_group,
     payload::Payload,
     reader::{ReadResult, Reader},
 };
@@ -29,9 +29,6 @@ pub async fn of_group<B: Backend>(
 
 async fn read<B: Backend>(node: B, group: String, q: LoadQuery) -> Result<Payload, ApiError> {
     let LoadQuery { per_member, key, pool } = q;
-    if pool.is_some() {
-        require_values_and_pools(&node)?;
-    }
     let command =
         Command::Load { per_member, key: key.map(Into::into), pool: pool.map(Into::into) };
     let Response::Load(view) = request_group(&node, group, command, None).await? else {

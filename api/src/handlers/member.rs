@@ -6,7 +6,7 @@ use crate::{
     convert,
     error::ApiError,
     extract::{InBody, InPath, InQuery},
-    group_request::{request_group_as, require_values_and_pools},
+    group_request::request_group_as,
     json::Json,
     limits::{LARGE_BODY_MAX, time_limits},
 };
@@ -33,7 +33,7 @@ pub async fn heartbeat<B: Backend>(
     InBody(b, claim): InBody<HeartbeatRequest, LARGE_BODY_MAX>,
 ) -> Result<Json<HeartbeatResponse>, ApiError> {
     let capacity = b.capacity.map(check_capacity).transpose()?;
-    let pools = pools(&node, b.pools, b.keys)?;
+    let pools = pools(b.pools, b.keys)?;
     let (budget_ms, deadline) = time_limits(b.timeout_ms, b.wait_ms);
     let (group, member) = (GroupId::from(group), MemberId::from(member));
     let connection = connection.map(|Extension(c)| c);
@@ -98,16 +98,11 @@ fn check_capacity(capacity: u64) -> Result<u32, ApiError> {
     })
 }
 
-fn pools<B: Backend>(
-    node: &B,
-    names: Option<Vec<String>>,
-    keys: bool,
-) -> Result<BTreeSet<PoolName>, ApiError> {
+fn pools(names: Option<Vec<String>>, keys: bool) -> Result<BTreeSet<PoolName>, ApiError> {
     let Some(names) = names else { return Ok(BTreeSet::new()) };
     if names.is_empty() || !keys {
         return Err(ApiError::invalid_field("pools", "it requires `keys`, and at least one name"));
     }
-    require_values_and_pools(node)?;
     Ok(names.into_iter().map(PoolName::from).collect())
 }
 

@@ -14,8 +14,7 @@ use baton_security::Role::{Admin, Member, Read};
 const ABOUT_KEY: Parameter = optional(
     "key",
     Type::Text,
-    "List only this key, and a few others that explain the group's delays and failures. Ignored \
-     until an upgrade from 0.8 is finished.",
+    "List only this key, and a few others that explain the group's delays and failures.",
 );
 
 impl<B: Backend> Operation<B> {

@@ -2,11 +2,7 @@
 
 use crate::{admin::group_view, fake::*};
 use baton_api_types::{KEYS_MAX, KeyHash};
-use baton_coordinator::{
-    command::*,
-    routes::*,
-    types::{encoding::FeatureLevel, ids::*},
-};
+use baton_coordinator::{command::*, routes::*, types::ids::*};
 use serde_json::json;
 
 fn last_command(fake: &Fake) -> KeysCommand {
@@ -27,22 +23,6 @@ async fn only_a_member_that_declares_keys_subscribes_to_them() {
     call(at, "POST", HEARTBEAT, &join.to_string()).await;
     let Command::Heartbeat(h) = fake.last_request().0.command else { panic!("a heartbeat") };
     assert_eq!(h.subscribed_topics, Some(["@keys".into(), "t".into()].into()));
-}
-
-#[tokio::test]
-async fn values_and_pools_do_not_reach_a_leader_that_may_ignore_them() {
-    let fake = Fake::at_level(FeatureLevel::V0_8);
-    let at = start(&fake).await;
-    let mut join = heartbeat();
-    (join["keys"], join["pools"]) = (json!(true), json!(["eu"]));
-    for (method, path, body) in [
-        ("POST", HEARTBEAT, join),
-        ("PATCH", "/v1/groups/g/keys", json!({"add": [{"key": "acme", "value": "red"}]})),
-        ("PUT", "/v1/groups/g/keys", json!({"keys": ["bolt", {"key": "acme", "pool": "eu"}]})),
-    ] {
-        call(at, method, path, &body.to_string()).await.problem("UPGRADE_INCOMPLETE");
-    }
-    assert!(fake.0.lock().unwrap().requests.is_empty());
 }
 
 #[tokio::test]

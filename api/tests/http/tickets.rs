@@ -41,19 +41,6 @@ async fn ticket_reaches_the_leader_with_a_change_only() {
 }
 
 #[tokio::test]
-async fn node_below_level_10_issues_no_ticket_and_never_drops_one() {
-    let fake = Fake::at_level(FeatureLevel::V0_8);
-    let at = start(&fake).await;
-    for route in ROUTES {
-        assert_eq!(call(at, "POST", route, ORDER).await.json(), json!({"ticket": null}));
-        call(at, "POST", route, &replacement()).await.problem("NOT_READY");
-    }
-    let header = format!("x-baton-ticket: {TEXT}\r\n");
-    call_with(at, "DELETE", "/v1/groups/g", &header, "").await.problem("NOT_READY");
-    assert!(fake.0.lock().unwrap().requests.is_empty());
-}
-
-#[tokio::test]
 async fn new_cluster_lets_a_client_wait_for_its_ticket() {
     let fake = Fake::at_level(FeatureLevel::OLDEST);
     let at = start(&fake).await;

@@ -21,7 +21,7 @@ pub struct TicketRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TicketResponse {
-    /// The value for the x-baton-ticket header. Null until the upgrade to 0.9 is finished: send the
-    /// change without the header.
+    /// The value for the x-baton-ticket header. Null only from a node of 0.9 whose own upgrade is
+    /// unfinished: send the change without the header.
     pub ticket: Option<String>,
 }

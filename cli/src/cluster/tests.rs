@@ -21,6 +21,7 @@ fn cluster(alive: [bool; 3]) -> ClusterView {
         nodes,
         meta: shard.clone(),
         shards: vec![shard],
+        spare_nodes: quorum.then_some(u64::from(alive == [true; 3])),
         ..ClusterView::default()
     }
 }

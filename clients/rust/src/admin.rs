@@ -171,7 +171,6 @@ impl Admin {
             path = format!("{}?page={}", keys_path(group), escape(&next));
         }
     }
-    /// Always states `restore`, because its default is false in Baton 0.8.
     fn change_path(&self, group: &str) -> String {
         format!("{}?restore={}", keys_path(group), self.restores_keys)
     }

@@ -67,7 +67,7 @@ export interface KeyInfo {
 
 /**
  * The keys of a group, for a program that need not be a member. Each change is atomic. Once a call
- * has ended, none of its attempts can undo a later change, unless the cluster runs Baton 0.8.
+ * has ended, none of its attempts can undo a later change.
  */
 export class Keys {
   readonly #client: Client;
@@ -108,10 +108,7 @@ export class Keys {
     names: KeySpecs,
     options: { force?: boolean | undefined; restore?: boolean | undefined } = {},
   ): Promise<KeysChange> {
-    // Baton 0.8 accepts only names.
-    const keys = specsOf(names, {}).map((spec) =>
-      (spec.value ?? spec.pool ?? spec.weight) === undefined ? spec.key : spec,
-    );
+    const keys = specsOf(names, {});
     return this.#change('PUT', queryOf(options), { keys }, keys.length);
   }
 
@@ -166,7 +163,6 @@ export class Keys {
   }
 }
 
-/** `restore` is always sent, because the default of Baton 0.8 is false. */
 function queryOf({ force, restore = true }: { force?: unknown; restore?: unknown }): string {
   if (typeof restore !== 'boolean') throw invalidSetting('restore must be true or false');
   return `?restore=${String(restore)}${force === true ? '&force=true' : ''}`;

@@ -7,8 +7,8 @@ import { noAnswer, RETRY_MS, type Answer, type Client, type Failure } from './ht
 
 /** A ticket is valid for this part of its attempt's time limit, because clocks drift. */
 const VALID_SHARE = 0.9;
-/** The statuses with which a node of version 0.8 refuses the request for a ticket. */
-const NO_TICKETS: unknown[] = [403, 404];
+/** A mock server may lack the route for tickets. */
+const NOT_FOUND = 404;
 const FORMAT = /^[\da-f]{32}$/i;
 
 /** One call. */
@@ -59,7 +59,7 @@ export class Change {
     const validFor = Math.max(Math.floor(limit * VALID_SHARE), 1);
     const request = { valid_for_ms: validFor, replaces: this.#ticket };
     const { body, failure } = await this.client.request('POST', this.ticketsPath, request, limit);
-    if (failure && !NO_TICKETS.includes(failure.problem?.['status'])) return failure;
+    if (failure && failure.problem?.['status'] !== NOT_FOUND) return failure;
     const ticket = body?.['ticket'] ?? null;
     if (ticket === null && this.#ticket === undefined) return undefined;
     if (typeof ticket !== 'string' || !FORMAT.test(ticket)) {

@@ -13,7 +13,6 @@ pub enum KeysCommand {
         prefix: String,
         first: KeyName,
         limit: u32,
-        /// Baton 0.8 ignores it.
         #[serde(default, skip_serializing_if = "Listing::is_all")]
         listing: Listing,
     },

@@ -123,8 +123,7 @@ pub enum Command {
     /// An administrator states that this process has exited, which frees its partitions and holds
     /// at once.
     DeclareDead { member: MemberId, incarnation: Incarnation },
-    /// Returns a ticket for one change of the group, which need not exist. From feature level 10
-    /// on.
+    /// Returns a ticket for one change of the group, which need not exist.
     IssueTicket(TicketOrder),
     /// Kafka's StreamsGroupHeartbeat (KIP-1071): a member joins, sends a heartbeat or leaves.
     #[serde(skip)]

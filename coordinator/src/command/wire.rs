@@ -1,6 +1,6 @@
 //! How Streams commands and their responses travel between nodes.
 //!
-//! Version 0.8 sends them as heartbeats of the consumer protocol with an extra part, and its
+//! Version 0.9 sends them as heartbeats of the consumer protocol with an extra part, and its
 //! formats are fixed. They are translated when a message is written and when it arrives, so that
 //! nothing else sees that form.
 
@@ -151,7 +151,7 @@ mod tests {
     };
     use serde::de::DeserializeOwned;
 
-    /// The only variant of a command or response that version 0.8 reads for a streams group.
+    /// The only variant of a command or response that version 0.9 reads for a streams group.
     #[derive(Serialize, Deserialize)]
     enum Old<T> {
         ConsumerGroupHeartbeat(T),

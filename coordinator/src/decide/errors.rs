@@ -3,7 +3,7 @@
 use crate::{
     command::{Blockers, GroupError, NAMED_MAX, classic::ClassicCode},
     draft::Draft,
-    types::{config::Limits, encoding::FeatureLevel, ids::*, state::Group},
+    types::{config::Limits, ids::*, state::Group},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +19,6 @@ pub fn unknown_member(member: &MemberId) -> GroupError {
 /// Refuses a request because of one field.
 pub fn invalid<T>(field: &str, detail: impl Into<String>) -> Result<T, GroupError> {
     Err(GroupError::Invalid { field: field.into(), detail: detail.into() })
-}
-
-/// Refuses values and pools while a node that does not know them could become the leader.
-pub fn require_values_and_pools(draft: &Draft) -> Result<(), GroupError> {
-    if draft.has_level(FeatureLevel::V0_9) { Ok(()) } else { Err(GroupError::UpgradeIncomplete) }
 }
 
 /// Refuses an assignor that members may not request.

@@ -37,9 +37,6 @@ pub fn change(
 /// A dry run that needs `force` is not refused, so that it can show what would change.
 fn apply(draft: &mut Draft, group: &GroupId, change: &KeysChange) -> Result<Response, GroupError> {
     require_current_metadata(draft)?;
-    if !change.values.is_empty() || !change.pools.is_empty() {
-        require_values_and_pools(draft)?;
-    }
     let none = KeyTable::default();
     let table = draft.group().and_then(|g| g.keys.as_deref()).unwrap_or(&none);
     let (mut record, mut view) = difference(draft.group(), table, change);

@@ -33,11 +33,13 @@ impl FeatureLevel {
     pub const V0_8: FeatureLevel = FeatureLevel(9);
     /// The level of Baton 0.9. Leaders issue tickets for administrative changes.
     pub const V0_9: FeatureLevel = FeatureLevel(10);
+    /// The level of Baton 0.10.
+    pub const V0_10: FeatureLevel = FeatureLevel(11);
     /// The oldest level at which this version serves requests: that of the previous release. A
     /// cluster with older data raises its level first.
-    pub const OLDEST_SERVED: FeatureLevel = Self::V0_8;
+    pub const OLDEST_SERVED: FeatureLevel = Self::V0_9;
     /// The newest level that this version supports.
-    pub const NEWEST: FeatureLevel = Self::V0_9;
+    pub const NEWEST: FeatureLevel = Self::V0_10;
 
     /// Whether this version reads and writes the level.
     pub fn is_supported(self) -> bool {

@@ -130,17 +130,3 @@ fn values_are_bounded_one_by_one_and_together() {
     assert!(matches!(send(&mut h, set(&[("acme", "x")])), Err(GroupError::LimitReached { .. })));
     send(&mut h, set(&[("acme", "x\n"), ("k0", "")])).unwrap();
 }
-
-#[test]
-fn values_and_pools_wait_for_the_end_of_an_upgrade() {
-    let (mut h, _) = start(&["acme"]);
-    h.metadata.feature_level = FeatureLevel::V0_8;
-    h.update_metadata();
-    let pools = [("bolt".into(), "eu".into())].into();
-    for refused in [set(&[("acme", "red")]), KeysChange { pools, ..change(&["bolt"], &[]) }] {
-        assert_eq!(send(&mut h, refused), Err(GroupError::UpgradeIncomplete));
-    }
-    let mut join = HttpMember::new("b", &[KEYS_TOPIC]).join_request();
-    join.profile.pools.insert("eu".into());
-    assert_eq!(h.heartbeat(join), Err(GroupError::UpgradeIncomplete));
-}

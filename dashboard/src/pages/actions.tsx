@@ -137,7 +137,7 @@ function MemberDialog({
   );
   const partitions = countPartitions(used);
   // A member keeps a longer session until it has learned of a shorter one.
-  const ownSessionMs = (member.since_heartbeat_ms ?? 0) + member.session_remaining_ms;
+  const ownSessionMs = member.since_heartbeat_ms + member.session_remaining_ms;
   const sessionMs = Math.max(detail.sessionMs, ownSessionMs);
   return (
     <Dialog

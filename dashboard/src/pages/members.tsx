@@ -12,7 +12,7 @@ import {
   time,
 } from '../format.ts';
 import { amountText, lagOrder } from '../lag.tsx';
-import { lastHeartbeatAge, silentMembers } from '../ownership.ts';
+import { silentMembers } from '../ownership.ts';
 import { movesOf, standbysOf } from '../preparations.ts';
 import { shownTime, type GroupDetail } from '../store.ts';
 import { Table, type Column } from '../table.tsx';
@@ -75,8 +75,7 @@ function preparationColumn(
 
 function memberColumns(d: GroupDetail, lags: MemberLag[]): Column<MemberView>[] {
   const lagOf = new Map(lags.map((lag) => [lag.member_id, lag]));
-  const age = (m: MemberView) =>
-    lastHeartbeatAge(m, d.sessionMs) + Math.max(0, shownTime.value - d.readAt);
+  const age = (m: MemberView) => m.since_heartbeat_ms + Math.max(0, shownTime.value - d.readAt);
   const silent = silentMembers(d.view);
   const isStreams = hasTasks(d);
   const isKeysOnly = d.view.members.every(

@@ -161,8 +161,8 @@ async fn reach_served_level(node: &Node) -> Result<(), String> {
 /// Why this node cannot work with a peer.
 pub fn describe_old_peer(peer: NodeId) -> String {
     format!(
-        "node {peer} runs a version before 0.8: stop all nodes and start this version on each, or \
-         upgrade to 0.8 first"
+        "node {peer} runs a version before 0.9: stop all nodes and start this version on each, or \
+         upgrade to 0.9 first"
     )
 }
 

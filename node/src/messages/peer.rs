@@ -64,7 +64,7 @@ pub enum PeerRequest {
     Lag(LagQuery),
     Routes(RoutesQuery),
     PollAborted(AbortedPoll),
-    /// Asks for a ticket for `MetaWithTicket`. Both from feature level 10 on.
+    /// Asks for a ticket for `MetaWithTicket`.
     MetaTicket(TicketOrder),
     MetaWithTicket(MetaCommand, ChangeTicket),
 }
@@ -90,7 +90,7 @@ pub enum PeerResponse {
     /// The caller has asked for routes only if they are small.
     TooLarge,
     Ticket(ChangeTicket),
-    /// A client's request got no turn at the leader. From feature level 10 on.
+    /// A client's request got no turn at the leader.
     Overloaded {
         retry_after_ms: u64,
     },

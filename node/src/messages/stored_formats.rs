@@ -29,22 +29,29 @@ fn messages_between_nodes_have_their_pinned_bytes() {
     }
 }
 
-/// A status always has level 1, and so does the registration of a node that runs 0.8.
 #[test]
-fn messages_of_level_1_have_their_pinned_bytes() {
-    let level = FeatureLevel::OLDEST;
+fn a_status_has_its_pinned_bytes_at_level_1() {
+    let (ping, pong) = (PeerRequest::Ping(status()), PeerResponse::Pong(status()));
+    check_values(FeatureLevel::OLDEST, &[ping], &[pong]);
+}
+
+/// A new node that runs 0.9 sends it before it knows the cluster's level.
+#[test]
+fn a_registration_has_its_pinned_bytes_at_level_9() {
     let register = MetaCommand::RegisterDirectory { node: 1, directory: 2 };
-    let requests = [PeerRequest::Ping(status()), PeerRequest::Meta(register)];
     let responses = [
-        PeerResponse::Pong(status()),
         PeerResponse::Meta(Ok(5)),
         PeerResponse::Meta(Err(MetaError::OtherDirectory { node: 1 })),
         PeerResponse::NotExecuted("why".into()),
     ];
+    check_values(FeatureLevel::V0_8, &[PeerRequest::Meta(register)], &responses);
+}
+
+fn check_values(level: FeatureLevel, requests: &[PeerRequest], responses: &[PeerResponse]) {
     let mut formats = Formats::default();
-    formats.values("PeerRequest", &requests, |v| encode(level, v), |b| decode(b).unwrap().1);
-    formats.values("PeerResponse", &responses, |v| encode(level, v), |b| decode(b).unwrap().1);
-    formats.check(format!("{}/tests/formats/level-1.txt", env!("CARGO_MANIFEST_DIR")));
+    formats.values("PeerRequest", requests, |v| encode(level, v), |b| decode(b).unwrap().1);
+    formats.values("PeerResponse", responses, |v| encode(level, v), |b| decode(b).unwrap().1);
+    formats.check(format!("{}/tests/formats/level-{level}.txt", env!("CARGO_MANIFEST_DIR")));
 }
 
 fn status() -> NodeStatus {

@@ -1,10 +1,8 @@
-//! `cargo xtask soak age grown readers overload`: memory, disk and CPU use, with release builds.
+//! `cargo xtask soak age readers overload`: memory, disk and CPU use, with release builds.
 
 use super::runbook::python;
 use crate::{
-    build_commit,
     cargo::{cargo, target_dir},
-    releases,
     test::{
         clients::{SOAK, build_typescript, install_python_packages},
         services::Service,
@@ -36,12 +34,6 @@ pub fn overload() -> Result<()> {
     let mut script = Command::new(target_dir().join("python/bin/python"));
     script.arg(format!("{SOAK}/overload.py")).env("BATON", target_dir().join("release/baton"));
     python(&mut script)
-}
-
-pub fn upgrade() -> Result<()> {
-    // The last release without a history budget.
-    let old = build_commit(releases::commit("0.4.0")?, "release")?.join("release/baton");
-    python(prepare_script("grown")?.arg("--old").arg(old))
 }
 
 /// Builds the server, and returns the command that runs a script against it.

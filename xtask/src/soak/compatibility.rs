@@ -1,4 +1,4 @@
-//! `cargo xtask soak compatibility`: the tests of each release since 0.8.0, with today's libraries
+//! `cargo xtask soak compatibility`: the tests of each release since 0.9.0, with today's libraries
 //! and server.
 
 use super::runbook::python;

@@ -90,12 +90,12 @@ func (c *change) replaceTicket(ctx context.Context, limit time.Duration) *Failur
 	var response struct{ Ticket json.RawMessage }
 	request := Request{Method: http.MethodPost, Path: c.ticketsPath, Body: body, Timeout: limit}
 	failure := c.client.Do(ctx, request, &response)
-	// A node of version 0.8 responds with one of these.
-	isOld := failure != nil && (failure.Status == http.StatusNotFound || failure.Status == http.StatusForbidden)
-	if failure != nil && !isOld {
+	// A mock server may lack the route.
+	hasNoRoute := failure != nil && failure.Status == http.StatusNotFound
+	if failure != nil && !hasNoRoute {
 		return failure
 	}
-	if c.ticket == "" && (isOld || string(response.Ticket) == "null") {
+	if c.ticket == "" && (hasNoRoute || string(response.Ticket) == "null") {
 		return nil
 	}
 	match := ticketFormat.FindSubmatch(response.Ticket)

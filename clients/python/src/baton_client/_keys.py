@@ -75,8 +75,7 @@ class Keys:
 
     Each change is atomic, and creates the group if necessary. It is retried until `timeout`. If a
     successful attempt's response is lost, the result reports no change. Once a call has ended, none
-    of its attempts can undo a later change, unless it was interrupted or cancelled, or the cluster
-    runs Baton 0.8.
+    of its attempts can undo a later change, unless it was interrupted or cancelled.
     """
 
     def __init__(self, group: str, **options: Unpack[ConnectionOptions]) -> None:
@@ -194,9 +193,7 @@ class Keys:
         return self._change("PATCH", "", "remove", _names(names))
 
     def _replacement(self, names: Specs, force: bool, restore: bool) -> Change:
-        # Baton 0.8 accepts only names.
-        keys = [item["key"] if len(item) == 1 else item for item in _items(names)]
-        return self._change("PUT", _query(force, restore), "keys", keys)
+        return self._change("PUT", _query(force, restore), "keys", _items(names))
 
     def _change(self, method: str, query: str, name: str, items: builtins.list[Any]) -> Change:
         tickets = f"{self._group_path}/tickets"
@@ -218,7 +215,6 @@ def check_name(name: object) -> str:
 
 
 def _query(force: bool, restore: bool) -> str:
-    """`restore` is always sent, because the default of Baton 0.8 is false."""
     return ("?restore=true" if restore else "?restore=false") + ("&force=true" if force else "")
 
 

@@ -17,8 +17,8 @@ from ._tasks import sleep
 # A ticket is valid for this part of its attempt's time limit, because clocks drift.
 VALID_SHARE = 0.9
 TICKET_EXPIRED = 428
-# How a node of version 0.8 refuses the request for a ticket.
-NO_TICKETS = (403, 404)
+# A mock server may lack the route for tickets.
+NOT_FOUND = 404
 _FORMAT = re.compile("[0-9a-fA-F]{32}")
 
 
@@ -80,7 +80,7 @@ class Change:
         if self._ticket is not None:
             request["replaces"] = self._ticket
         response = await send(client, "POST", self._tickets_path, request, seconds)
-        ticket = None if response.status in NO_TICKETS else result_of(response).get("ticket")
+        ticket = None if response.status == NOT_FOUND else result_of(response).get("ticket")
         if ticket is None and self._ticket is None:
             return
         if not isinstance(ticket, str) or not _FORMAT.fullmatch(ticket):

@@ -82,8 +82,8 @@ impl Tickets {
                 Some(response) => response.ticket,
                 None => return Err(Err(Failure::not_sent(address, "the response has no ticket"))),
             },
-            // Baton 0.8 lacks the route, and forbids unknown ones to all but administrators.
-            false if [code::NOT_FOUND, code::FORBIDDEN].contains(&&*reply.problem().code) => None,
+            // A mock server may lack the route.
+            false if reply.problem().code == code::NOT_FOUND => None,
             false => return Err(Ok(reply)),
         };
         if ticket.is_none() && self.is_unsettled {

@@ -87,9 +87,6 @@ fn validate(draft: &Draft, heartbeat: &Heartbeat) -> Result<(), GroupError> {
     }
     validate_statements(heartbeat)?;
     validate_join_fields(heartbeat)?;
-    if !heartbeat.profile.pools.is_empty() {
-        require_values_and_pools(draft)?;
-    }
     check_assignor(draft.context.limits, heartbeat.assignor.as_ref())?;
     if heartbeat.epoch == 0
         && heartbeat.subscribed_topics.is_none()

@@ -14,7 +14,7 @@ use crate::{
     draft::Draft,
     reconcile::unchanged_step,
     records::*,
-    types::{encoding::FeatureLevel, history_kind::HistoryKind, ids::*, state::*, statements::*},
+    types::{history_kind::HistoryKind, ids::*, state::*, statements::*},
 };
 use std::collections::BTreeMap;
 
@@ -132,7 +132,7 @@ fn judge_give_ups(
         let given_up = GivenUp {
             epoch: group.epoch,
             until_ms: draft.context.time_ms + GIVEN_UP_MS,
-            is_excused: draft.has_level(FeatureLevel::V0_9) && grant.is_some_and(excuses),
+            is_excused: grant.is_some_and(excuses),
         };
         (p.clone(), given_up)
     };

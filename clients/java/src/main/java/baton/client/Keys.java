@@ -18,8 +18,8 @@ import java.util.OptionalLong;
  * Changes and lists the keys of a group, in a program that need not be a member. Each change is
  * atomic, and is retried for 30 s before it throws a {@link BatonException}. It is thread-safe.
  *
- * <p>Once a call has ended, none of its attempts can undo a later change, unless it was interrupted
- * or the cluster runs Baton 0.8.
+ * <p>Once a call has ended, none of its attempts can undo a later change, unless it was
+ * interrupted.
  */
 public final class Keys {
   private static final long TIMEOUT_MS = 30_000;
@@ -181,7 +181,6 @@ public final class Keys {
     return change(method, query(force), Json.object(field, items), names);
   }
 
-  /** It always states {@code restore}, because the default of Baton 0.8 is false. */
   private String query(boolean force) {
     return "?restore=" + restore + (force ? "&force=true" : "");
   }

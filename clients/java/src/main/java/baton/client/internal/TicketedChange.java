@@ -5,7 +5,6 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import baton.client.internal.Client.Request;
 import java.util.Map;
-import java.util.Set;
 import java.util.regex.Pattern;
 
 /**
@@ -15,8 +14,8 @@ import java.util.regex.Pattern;
  * invalidates the last one. If the call fails instead, it waits until the last ticket has expired.
  */
 public final class TicketedChange {
-  /** The statuses with which a node of version 0.8 refuses the request for a ticket. */
-  private static final Set<Long> NO_TICKETS = Set.of(403L, 404L);
+  /** A mock server may lack the route for tickets. */
+  private static final Long NOT_FOUND = 404L;
   private static final Pattern FORMAT = Pattern.compile("[0-9a-fA-F]{32}");
 
   private final Client client;
@@ -79,7 +78,7 @@ public final class TicketedChange {
       boolean hasField = ((Map<?, ?>) response.value()).containsKey("ticket");
       hasNoTickets = hasField && !response.has("ticket");
     } catch (Failure failure) {
-      if (failure.problem() == null || !NO_TICKETS.contains(failure.problem().number("status"))) {
+      if (failure.problem() == null || !NOT_FOUND.equals(failure.problem().number("status"))) {
         throw failure;
       }
       hasNoTickets = true;
