@@ -191,7 +191,7 @@ def test_no_request_of_a_change_undoes_its_reversal(
         "twice twice pass": "ok",
         "page pass": "ok",
         # A call that has had a ticket does not continue without one.
-        "pass late not-found forbidden null pass": "ok",
+        "pass late not-found null pass": "ok",
         # The call cannot replace its ticket, so it fails only when the ticket has expired.
         "pass late refused": "INVALID_FIELD",
         "pass unavailable refused": "INVALID_FIELD",

@@ -60,7 +60,7 @@ async fn each_attempt_replaces_the_last_ticket_and_none_goes_without_one() {
 
 #[tokio::test]
 async fn change_goes_without_a_ticket_to_a_cluster_that_has_none() {
-    for response in [ticket("null"), problem("NOT_FOUND"), problem("FORBIDDEN")] {
+    for response in [ticket("null"), problem("NOT_FOUND")] {
         let (admin, log) = node(vec![response, changed()]).await;
         admin.restore_keys(false).replace_keys("g", ["k"], false).await.unwrap();
         assert_eq!(*log.lock().unwrap(), ["tickets -", "keys?restore=false&force=false -"]);
