@@ -397,6 +397,9 @@ async fn node_with_disabled_elections_still_votes() {
     let leads = async |n: u64| group(n).barrier().await.is_ok();
     let (other, first) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let term = group(leader).status().term;
+    // A node does not vote for a candidate with a shorter log.
+    let has_whole_log = async || group(other).status().last_log == group(leader).status().last_log;
+    eventually_async("the other node has the whole log", has_whole_log).await;
     group(first).allow_elections(false);
     nodes[&leader].shutdown().await;
     eventually_async("the other node leads", async || leads(other).await).await;
