@@ -8,9 +8,18 @@ use std::{
 
 /// The clock of the client's leases, in ns.
 pub fn boottime_ns() -> u64 {
+    read_clock(libc::CLOCK_BOOTTIME)
+}
+
+/// The clock of the Kafka clients' events, in ns.
+pub fn monotonic_ns() -> u64 {
+    read_clock(libc::CLOCK_MONOTONIC)
+}
+
+fn read_clock(clock: libc::clockid_t) -> u64 {
     let mut t = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `t` is a valid timespec for the call to fill.
-    unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &mut t) };
+    unsafe { libc::clock_gettime(clock, &mut t) };
     t.tv_sec as u64 * 1_000_000_000 + t.tv_nsec as u64
 }
 

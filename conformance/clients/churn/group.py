@@ -17,6 +17,19 @@ from wire import Message
 # Longer than a 45 s session plus a rebalance, because a fault can swallow a member's leave request.
 STALL_S = 75
 MIXED = ("consumer", "cooperative")
+# The default session of some clients does not outlast a slow link or the restart of a node.
+SESSION = {"session_ms": 30_000}
+OPTIONS: dict[str, dict[str, object]] = {
+    # If its first Metadata request fails, a classic member does not join until the next refresh.
+    "librdkafka": {"metadata_ms": 20_000},
+    # The client loses its assignment if a rebalance outlasts a poll.
+    "kafka-python": {**SESSION, "poll_ms": 60_000},
+    "aiokafka": {**SESSION},
+    "sarama": {**SESSION},
+    "kafkajs": {**SESSION, "restarts": "yes"},
+    "platformatic-kafka": {**SESSION, "restarts": "yes", "retries": 30},
+    "kafka-streams": {"leaves": "yes"},
+}
 
 
 class StallError(Exception):
@@ -82,10 +95,10 @@ class Group:
     def add_event(self, at: float, member: str, kind: str, words: list[str]) -> None:
         self.trace.append((at, member, " ".join([kind.upper(), *words])))
         if kind in ("record", "ignored"):
-            partition, offset = map(int, words)
+            partition, offset = map(int, words[:2])
             self.positions.reads.append(Read(at, member, partition, offset))
             self.history.add(Event(at, member, kind, (partition,)))
-        elif kind != "error":
+        elif kind not in ("error", "failed"):
             self.history.add(Event(at, member, kind, tuple(map(int, words))))
         if kind == "closed":
             self.closed.add(member)
@@ -129,8 +142,16 @@ class Group:
             protocol = MIXED[self._joins % 2]
         self.note(member, f"START {protocol} at {server}, {assign_ms=}, {revoke_ms=}")
         where = (self._servers.addresses[server], self.case.name, self.topic)
-        settings = (self.case.reset or "earliest", assign_ms, revoke_ms)
-        self._host.tell("start", self.client_id(member), protocol, *where, *settings)
+        options: dict[str, object] = {
+            "client_id": self.client_id(member),
+            "reset": self.case.reset or "earliest",
+            "assign_ms": assign_ms,
+            "revoke_ms": revoke_ms,
+            "poll_ms": 200,
+            **OPTIONS.get(self.case.client, {}),
+        }
+        pairs = (f"{name}={value}" for name, value in options.items())
+        self._host.tell("start", self.client_id(member), protocol, *where, *pairs)
         self.members.append(member)
         return member
 

@@ -1,23 +1,4 @@
-"""A process from `hosts/`, which runs many members of one client library.
-
-It prints `ready`, and then reads these commands until its input closes:
-
-    start NAME PROTOCOL BOOTSTRAP GROUP TOPIC RESET ASSIGN_MS REVOKE_MS
-    stop NAME
-
-RESET is `earliest` or `latest`, and the last two arguments are the durations of the callbacks. It
-prints `NANOSECONDS NAME EVENT`, with the time of CLOCK_MONOTONIC and one of these events:
-
-    assigned PARTITION…   the assign callback starts
-    revoking PARTITION…   the revoke callback starts
-    revoked PARTITION…    the revoke callback returns
-    lost PARTITION…       the client has dropped the partitions
-    record PARTITION N    the member processes the record at offset N
-    ignored PARTITION N   the client delivers a record after the member has stopped
-    error TEXT            the client reports an error
-    restarted             the client has crashed in a known way, and starts again
-    closed                the member has stopped
-"""
+"""A process from `members/`, which runs many members of one client. See ../README.md."""
 
 import asyncio
 from asyncio.subprocess import PIPE, Process

@@ -2,7 +2,7 @@
 
 usage: shutdowns.py KAFKA BATON FILTER HOSTS
 
-HOSTS is JSON, with the command of each client's host. README.md describes the hosts.
+HOSTS is JSON, with the command of each client's host. ../README.md describes the hosts.
 """
 
 import json
@@ -42,18 +42,24 @@ CASES = [
         for protocol in ("classic", "cooperative", "consumer")
         for commits in LIBRDKAFKA_COMMITS
     ),
-    *(
-        Case(client, protocol)
-        for client in ("java", "franz-go")
-        for protocol in ("classic", "consumer")
-    ),
+    Case("java", "classic"),
+    Case("java", "consumer"),
+    # Its automatic commits leave out the last poll, so applications commit in the callback.
+    Case("franz-go", "cooperative", "on-revoke"),
+    Case("franz-go", "consumer", "on-revoke"),
     Case("kafka-python", "classic"),
     Case("aiokafka", "classic"),
 ]
+OPTIONS = {
+    # A joining member can miss its topic until the next refresh: see docs/kafka/clients.md.
+    "librdkafka": "metadata_ms=20000",
+    # After a rebalance that takes longer than a poll, the client has no partitions.
+    "kafka-python": "poll_ms=5000",
+}
 
 
 class HostError(Exception):
-    """A host has failed, or has not exited in time."""
+    """A consumer has failed, or has not closed in time."""
 
 
 def feed(kafka: str, topic: str) -> None:
@@ -66,42 +72,65 @@ def feed(kafka: str, topic: str) -> None:
         time.sleep(1)
 
 
+def start_commands(case: Case, address: str, topic: str, group: str, gap: float) -> list[str]:
+    options = f"reset=latest commits={case.commits} {OPTIONS.get(case.client, '')}".strip()
+    arguments = f"{case.protocol} {address} {group} {topic} {options}"
+    return [
+        f"start {group}.{n} {arguments} close_ms={int(1000 * gap * n)}" for n in range(CONSUMERS)
+    ]
+
+
 def stop_groups(host: list[str], case: Case, address: str, topic: str) -> dict[str, dict[int, int]]:
     """Returns the offset that each group should have committed for each partition."""
     gaps = {f"group-{uuid.uuid4().hex}": gap for gap in GAPS}
-    command = [*host, case.protocol, case.commits, address, topic, *gaps]
+    stops: dict[str, threading.Timer] = {}
+    owned: dict[str, dict[str, set[str]]] = defaultdict(lambda: defaultdict(set))
+    processed: dict[str, dict[int, int]] = defaultdict(dict)
+    running = len(gaps) * CONSUMERS
     with subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        host, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as process:
-        assert process.stdin
         assert process.stdout
+
+        def tell(commands: list[str]) -> None:
+            assert process.stdin
+            process.stdin.write("".join(f"{command}\n" for command in commands))
+            process.stdin.flush()
+
         deadline = threading.Timer(TIMEOUT, process.kill)
         deadline.start()
-        stops: dict[str, threading.Timer] = {}
-        counts: dict[str, dict[str, int]] = defaultdict(dict)
-        processed: dict[str, dict[int, int]] = defaultdict(dict)
-        for line in process.stdout:
-            match line.split():
-                case ["owns", group, consumer, count]:
-                    counts[group][consumer] = int(count)
-                case ["processed", group, partition, offset]:
-                    before = processed[group].get(int(partition), 0)
-                    processed[group][int(partition)] = max(before, int(offset) + 1)
-                case _:
-                    continue
-            is_even = list(counts[group].values()) == [2] * CONSUMERS
+        assert process.stdout.readline() == "ready\n"
+        for group, gap in gaps.items():
+            tell(start_commands(case, address, topic, group, gap))
+        while running and (line := process.stdout.readline()):
+            _, name, event, *words = line.split()
+            group = name.partition(".")[0]
+            match event:
+                case "assigned":
+                    owned[group][name].update(words)
+                case "revoked" | "lost":
+                    owned[group][name].difference_update(words)
+                case "record":
+                    partition, offset = map(int, words[:2])
+                    processed[group][partition] = max(
+                        processed[group].get(partition, 0), offset + 1
+                    )
+                case "failed":
+                    print(line, end="")
+                    break
+                case "closed":
+                    running -= 1
+            is_even = list(map(len, owned[group].values())) == [2] * CONSUMERS
             if is_even and len(processed[group]) == PARTITIONS and group not in stops:
                 # The range covers every phase of the heartbeats and automatic commits.
-                order = {"file": process.stdin, "flush": True}
-                stop = [f"{group} {int(1000 * gaps[group])}"]
-                stops[group] = threading.Timer(random.uniform(7, 12), print, stop, order)
+                commands = [f"stop {group}.{n}" for n in range(CONSUMERS)]
+                stops[group] = threading.Timer(random.uniform(7, 12), tell, [commands])
                 stops[group].start()
-        deadline.cancel()
-    if process.returncode:
-        waiting = {group: (counts[group], processed[group]) for group in gaps.keys() - stops}
-        raise HostError(
-            f"{case} exited with {process.returncode} at {address}; not started: {waiting}"
-        )
+        for timer in [deadline, *stops.values()]:
+            timer.cancel()
+    if running:
+        waiting = {group: (dict(owned[group]), processed[group]) for group in gaps.keys() - stops}
+        raise HostError(f"{case} has failed at {address}; not started: {waiting}")
     return processed
 
 

@@ -1,64 +1,64 @@
-import java.time.Duration;
+import java.util.List;
 import java.util.Properties;
-import java.util.Scanner;
-import java.util.TreeSet;
-import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.streams.CloseOptions;
 import org.apache.kafka.streams.KafkaStreams;
-import org.apache.kafka.streams.StreamsBuilder;
-import org.apache.kafka.streams.processor.api.ContextualProcessor;
+import org.apache.kafka.streams.Topology;
+import org.apache.kafka.streams.processor.api.Processor;
 import org.apache.kafka.streams.processor.api.ProcessorContext;
 import org.apache.kafka.streams.processor.api.Record;
 
-/**
- * An instance of a Kafka Streams application without state: see README.md. It prints the partitions
- * of the tasks that run. Arguments: PROTOCOL BOOTSTRAP APPLICATION TOPIC.
- */
-public class Tasks {
-    private static final TreeSet<Integer> running = new TreeSet<>();
+/** An instance of a Kafka Streams application without state. Its tasks count as partitions. */
+class Tasks {
+    private static final StringDeserializer TEXT = new StringDeserializer();
 
-    private static synchronized void print(int partition, boolean runs) {
-        if (runs ? running.add(partition) : running.remove(partition)) {
-            StringBuilder line = new StringBuilder("assigned " + System.currentTimeMillis());
-            running.forEach(p -> line.append(' ').append(p));
-            System.out.println(line);
+    static void stream(Member member) throws InterruptedException {
+        Properties config = member.connection();
+        config.put("application.id", member.group());
+        config.put("group.protocol", member.protocol());
+        member.pass("reset", config, "auto.offset.reset");
+        Topology topology = new Topology().addSource("in", TEXT, TEXT, member.topic());
+        topology.addProcessor("work", () -> new Task(member), "in");
+        try (var streams = new KafkaStreams(topology, config)) {
+            member.say("subscribes");
+            streams.start();
+            member.stop().await();
+            if (member.options().containsKey("leaves")) {
+                streams.close(CloseOptions.groupMembershipOperation(
+                        CloseOptions.GroupMembershipOperation.LEAVE_GROUP));
+            }
         }
     }
 
-    private static class Task extends ContextualProcessor<String, String, Void, Void> {
-        @Override
-        public void init(ProcessorContext<Void, Void> context) {
-            super.init(context);
-            print(context.taskId().partition(), true);
+    /** Tasks start and close one by one, so each takes a share of the callback's duration. */
+    private static class Task implements Processor<String, String, Void, Void> {
+        private static final int TYPICAL_TASKS = 3;
+        private final Member member;
+        private List<TopicPartition> partition = List.of();
+        private ProcessorContext<Void, Void> context;
+
+        Task(Member member) {
+            this.member = member;
         }
 
         @Override
-        public void process(Record<String, String> record) {}
+        public void init(ProcessorContext<Void, Void> context) {
+            this.context = context;
+            partition = List.of(new TopicPartition(member.topic(), context.taskId().partition()));
+            member.report("assigned", partition, member.number("assign_ms", 0) / TYPICAL_TASKS);
+        }
+
+        @Override
+        public void process(Record<String, String> record) {
+            var source = context.recordMetadata().orElseThrow();
+            member.process(source.partition(), source.offset(), record.value());
+        }
 
         @Override
         public void close() {
-            print(context().taskId().partition(), false);
-        }
-    }
-
-    public static void main(String[] args) {
-        Properties config = new Properties();
-        config.put("bootstrap.servers", args[1]);
-        config.put("application.id", args[2]);
-        config.put("group.protocol", args[0]);
-        config.put("default.key.serde", Serdes.String().getClass());
-        config.put("default.value.serde", Serdes.String().getClass());
-        StreamsBuilder builder = new StreamsBuilder();
-        builder.<String, String>stream(args[3]).process(Task::new);
-        KafkaStreams streams = new KafkaStreams(builder.build(), config);
-        System.out.println("subscribes " + System.currentTimeMillis());
-        streams.start();
-        try (Scanner commands = new Scanner(System.in)) {
-            while (commands.hasNextLine()) {
-                if (commands.nextLine().equals("close")) {
-                    streams.close(Duration.ofSeconds(30));
-                    System.exit(0);
-                }
-            }
+            member.report("revoking", partition, member.number("revoke_ms", 0) / TYPICAL_TASKS);
+            member.report("revoked", partition, 0);
         }
     }
 }

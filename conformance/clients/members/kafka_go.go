@@ -1,12 +1,10 @@
-// The member of segmentio/kafka-go. Its Reader does not tell which partitions it has, so this uses
-// the ConsumerGroup on which a Reader is built.
 package main
 
 import (
 	"context"
-	"log"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/segmentio/kafka-go"
@@ -19,60 +17,52 @@ type generation struct {
 	next map[int]int64
 }
 
-func (m *member) runKafkaGo() {
-	dialer := &kafka.Dialer{Timeout: 10 * time.Second, TLS: tlsConfig()}
-	if hasDefaults {
-		m.session = 0
+func (g *generation) commit(topic string) error {
+	g.Lock()
+	offsets := maps.Clone(g.next)
+	g.Unlock()
+	if len(offsets) == 0 {
+		return nil
 	}
-	subscribes()
+	return g.CommitOffsets(map[string]map[int]int64{topic: offsets})
+}
+
+// runKafkaGo uses a ConsumerGroup, because a Reader does not expose its partitions.
+func (m *member) runKafkaGo() error {
+	dialer := &kafka.Dialer{ClientID: m.options["client_id"], Timeout: 10 * time.Second, TLS: tlsConfig()}
+	start := kafka.FirstOffset
+	if m.startsAtEnd() {
+		start = kafka.LastOffset
+	}
 	group, err := kafka.NewConsumerGroup(kafka.ConsumerGroupConfig{
-		ID:             m.group,
-		Brokers:        m.bootstrap,
-		Dialer:         dialer,
-		Topics:         []string{m.topic},
-		SessionTimeout: m.session,
+		ID: m.group, Brokers: m.bootstrap, Dialer: dialer, Topics: []string{m.topic},
+		StartOffset: start, SessionTimeout: m.duration("session_ms"),
 	})
-	check("start", err)
-	generations := make(chan *generation, 100)
-	go func() {
-		for {
-			joined, err := group.Next(context.Background())
-			if err == kafka.ErrGroupClosed {
-				return
-			}
-			if err != nil {
-				log.Print("join: ", err)
-				continue
-			}
-			g := &generation{Generation: joined, next: map[int]int64{}}
-			generations <- g
-			g.Start(func(ctx context.Context) { m.readKafkaGo(ctx, g, dialer) })
-		}
-	}()
-	var current *generation
-	for command := range readCommands() {
-		if command == "close" {
-			check("close", group.Close())
-			return
-		}
-		for current == nil || len(generations) > 0 {
-			current = <-generations
-		}
-		current.Lock()
-		offsets := maps.Clone(current.next)
-		current.Unlock()
-		m.finish(command, current.CommitOffsets(map[string]map[int]int64{m.topic: offsets}))
+	if err != nil {
+		return err
 	}
+	var current atomic.Pointer[generation]
+	go m.serve(func(string) error { return current.Load().commit(m.topic) })
+	for m.running.Err() == nil {
+		joined, err := group.Next(m.running)
+		if err != nil {
+			m.say("error", err)
+			continue
+		}
+		g := &generation{Generation: joined, next: map[int]int64{}}
+		current.Store(g)
+		g.Start(func(ctx context.Context) { m.readKafkaGo(ctx, g, dialer) })
+	}
+	return group.Close()
 }
 
 // readKafkaGo reads the assigned partitions until the generation ends.
 func (m *member) readKafkaGo(ctx context.Context, g *generation, dialer *kafka.Dialer) {
-	partitions := []int32{}
+	var partitions []int32
 	for _, assigned := range g.Assignments[m.topic] {
 		partitions = append(partitions, int32(assigned.ID))
 	}
-	m.assign(partitions, true)
-	defer m.assign(partitions, false)
+	m.assign(partitions)
 	var readers sync.WaitGroup
 	for _, assigned := range g.Assignments[m.topic] {
 		reader := kafka.NewReader(kafka.ReaderConfig{
@@ -80,20 +70,25 @@ func (m *member) readKafkaGo(ctx context.Context, g *generation, dialer *kafka.D
 			MaxWait: time.Second,
 		})
 		check("seek", reader.SetOffset(assigned.Offset))
-		readers.Add(1)
-		go func() {
-			defer reader.Close()
-			defer readers.Done()
+		readers.Go(func() {
+			// Closing waits for the current fetch.
+			defer func() { go reader.Close() }()
 			for ctx.Err() == nil {
 				if message, err := reader.FetchMessage(ctx); err == nil {
 					g.Lock()
 					g.next[message.Partition] = message.Offset + 1
 					g.Unlock()
-					m.say("record %s", message.Value)
+					m.process(int32(message.Partition), message.Offset, message.Value)
 				}
 			}
-		}()
+		})
 	}
 	<-ctx.Done()
 	readers.Wait()
+	if !m.commitsManually() {
+		if err := g.commit(m.topic); err != nil {
+			m.say("error", err)
+		}
+	}
+	m.revoke(partitions)
 }

@@ -1,43 +1,28 @@
-"""Transactional producers with default settings, for member.py. Each commit is one transaction."""
+"""Transactional producers with default settings, for host.py. Each commit is one transaction."""
 
 import asyncio
+from typing import Any
+
+from consumers import aiokafka_connection, kafka_python_connection, librdkafka_connection
+from member import Client
 
 
-class Transactions:
-    def __init__(self, bootstrap, name, topic, ca):
-        self.bootstrap = bootstrap
-        self.name = name
-        self.topic = topic
-        self.ca = ca
-        self.producer = None
-
-    async def poll(self):
-        if self.producer is None:
-            await self.start()
-        await asyncio.sleep(0.1)
-        return []
-
-    async def close(self):
-        pass
-
-
-class Librdkafka(Transactions):
-    async def start(self):
+class Librdkafka(Client):
+    async def start(self) -> None:
         from confluent_kafka import Consumer, Producer
 
-        tls = {"security.protocol": "ssl", "ssl.ca.location": self.ca} if self.ca else {}
-        config = {"bootstrap.servers": self.bootstrap, **tls}
-        self.group = Consumer({**config, "group.id": self.name}).consumer_group_metadata()
-        self.producer = Producer({**config, "transactional.id": self.name})
+        connection, name = librdkafka_connection(self.member), self.member.group
+        self.group = Consumer(connection | {"group.id": name}).consumer_group_metadata()
+        self.producer = Producer(connection | {"transactional.id": name})
         self.producer.init_transactions()
 
-    async def commit(self):
+    async def commit(self) -> None:
         from confluent_kafka import KafkaException, TopicPartition
 
         self.producer.begin_transaction()
         try:
-            self.producer.produce(self.topic, b"x")
-            offsets = [TopicPartition(self.topic, 0, 0)]
+            self.producer.produce(self.member.topic, b"x")
+            offsets = [TopicPartition(self.member.topic, 0, 0)]
             self.producer.send_offsets_to_transaction(offsets, self.group)
             self.producer.commit_transaction()
         except KafkaException:
@@ -45,7 +30,7 @@ class Librdkafka(Transactions):
             raise
 
 
-class KafkaPython(Transactions):
+class KafkaPython(Client):
     """The client drops a request if its coordinator is unreachable, and then waits forever.
 
     It has no timeout for that, so the application needs its own and must replace the producer.
@@ -53,44 +38,41 @@ class KafkaPython(Transactions):
 
     TIMEOUT_S = 10
 
-    async def start(self):
+    async def start(self) -> None:
         from kafka import KafkaProducer
 
-        tls = {"security_protocol": "SSL", "ssl_cafile": self.ca} if self.ca else {}
-        self.producer = KafkaProducer(
-            bootstrap_servers=self.bootstrap, transactional_id=self.name, **tls
-        )
+        connection = kafka_python_connection(self.member)
+        self.producer = KafkaProducer(**connection, transactional_id=self.member.group)
         self.producer.init_transactions()
 
-    def transact(self, producer):
+    def transact(self, producer: Any) -> None:
         producer.begin_transaction()
-        producer.send(self.topic, b"x")
+        producer.send(self.member.topic, b"x")
         producer.commit_transaction()
 
-    async def commit(self):
+    async def commit(self) -> None:
         try:
             await asyncio.wait_for(asyncio.to_thread(self.transact, self.producer), self.TIMEOUT_S)
         except TimeoutError:
-            self.producer = None
+            await self.start()
             raise
 
 
-class Aiokafka(Transactions):
-    async def start(self):
+class Aiokafka(Client):
+    async def start(self) -> None:
         from aiokafka import AIOKafkaProducer
-        from aiokafka.helpers import create_ssl_context
 
-        tls = {}
-        if self.ca:
-            tls = {"security_protocol": "SSL", "ssl_context": create_ssl_context(cafile=self.ca)}
-        self.producer = AIOKafkaProducer(
-            bootstrap_servers=self.bootstrap, transactional_id=self.name, **tls
-        )
+        connection = aiokafka_connection(self.member)
+        self.producer = AIOKafkaProducer(**connection, transactional_id=self.member.group)
         await self.producer.start()
 
-    async def commit(self):
+    async def commit(self) -> None:
         async with self.producer.transaction():
-            await self.producer.send_and_wait(self.topic, b"x")
+            await self.producer.send_and_wait(self.member.topic, b"x")
 
 
-PRODUCERS = {"librdkafka": Librdkafka, "kafka-python": KafkaPython, "aiokafka": Aiokafka}
+PRODUCERS: dict[str, type[Client]] = {
+    "librdkafka": Librdkafka,
+    "kafka-python": KafkaPython,
+    "aiokafka": Aiokafka,
+}

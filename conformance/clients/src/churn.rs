@@ -19,7 +19,6 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{BufRead, BufReader, Write},
-    iter,
     net::SocketAddr,
     num::NonZeroU32,
     process::{self, Command, Stdio},
@@ -75,7 +74,7 @@ pub fn run(options: &Options) -> Result<()> {
     let (mut commands, mut variants) = (BTreeMap::new(), Vec::new());
     for client in clients().filter(|client| is_chosen(&options.client, client.name)) {
         for protocol in protocols(client).filter(|name| is_chosen(&options.protocol, name)) {
-            commands.insert(client.name, words(&client.churn_host()?));
+            commands.insert(client.name, client.host_words()?);
             variants.push((client.name, protocol));
         }
     }
@@ -112,11 +111,6 @@ pub fn run(options: &Options) -> Result<()> {
         fs::remove_dir_all(&folder)?;
     }
     result.with_context(|| format!("seed {seed}: see the traces and logs in {}", folder.display()))
-}
-
-fn words(command: &Command) -> Vec<String> {
-    let words = iter::once(command.get_program()).chain(command.get_args());
-    words.map(|word| word.to_string_lossy().into_owned()).collect()
 }
 
 /// Starts and kills nodes for the script. They reach Kafka through its relay, so it starts first.

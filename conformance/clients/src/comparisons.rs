@@ -7,7 +7,7 @@ use crate::{
     languages::{self, CLIENTS},
 };
 use anyhow::{Result, ensure};
-use std::{collections::BTreeMap, iter, process::Command};
+use std::collections::BTreeMap;
 
 const HELD_CLIENTS: [&str; 5] = ["librdkafka", "java", "franz-go", "kafka-python", "aiokafka"];
 
@@ -15,7 +15,7 @@ const HELD_CLIENTS: [&str; 5] = ["librdkafka", "java", "franz-go", "kafka-python
 pub fn shutdowns(filter: &str, port: u16) -> Result<()> {
     let mut hosts = BTreeMap::new();
     for client in CLIENTS.iter().filter(|client| HELD_CLIENTS.contains(&client.name)) {
-        hosts.insert(client.name, words(&client.consumers_host()?));
+        hosts.insert(client.name, client.host_words()?);
     }
     compare("shutdowns.py", &[filter, &serde_json::to_string(&hosts)?], port)
 }
@@ -34,9 +34,4 @@ fn compare(script: &str, arguments: &[&str], port: u16) -> Result<()> {
     ensure!(languages::run_series(&mut command)?.success(), "Baton is worse than Kafka");
     baton.delete_files();
     Ok(())
-}
-
-fn words(command: &Command) -> Vec<String> {
-    let all = iter::once(command.get_program()).chain(command.get_args());
-    all.map(|word| word.to_string_lossy().into_owned()).collect()
 }

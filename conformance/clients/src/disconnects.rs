@@ -97,7 +97,7 @@ fn start_groups(baton: &Baton) -> Result<Vec<Group>> {
             if *protocol == "consumer" {
                 baton.set_disconnect_timeout(&case.group, DISCONNECT_TIMEOUT);
             }
-            groups.push(Group::start(&case, &[])?);
+            groups.push(Group::start(&case)?);
         }
     }
     Ok(groups)

@@ -72,8 +72,10 @@ fn observe(
     for client in &CLIENTS {
         let Some((_, settings)) = clients.iter().find(|c| c.0 == client.name) else { continue };
         for protocol in client.protocols {
-            let case = Case::new(client, protocol, &target, admin)?;
-            groups.push(Group::start(&case, &[env, &[("SETTINGS", settings)]].concat())?);
+            let mut case = Case::new(client, protocol, &target, admin)?;
+            case.env.extend(env.iter().map(|(name, value)| (name.to_string(), value.to_string())));
+            case.env.push(("SETTINGS".into(), settings.clone()));
+            groups.push(Group::start(&case)?);
         }
     }
     keep_partitions(&mut groups, what, || sleep(OBSERVED))?;

@@ -200,33 +200,37 @@ pub fn tools() -> Result<PathBuf> {
 /// The folder with the jars of a version. Fetches them on first use.
 pub fn jars(version: &str) -> Result<PathBuf> {
     let (group, tools) = ("org.apache.kafka", "kafka-tools");
-    fetch(version, &[(group, "kafka_2.13", version), (group, tools, version), LOG])
+    fetch(version, &[(group, "kafka_2.13", version), (group, tools, version)])
 }
 
 /// The folder with the jars of Kafka Streams.
 pub fn streams_jars() -> Result<PathBuf> {
-    fetch("streams", &[("org.apache.kafka", "kafka-streams", DEFAULT_VERSION), LOG])
+    fetch("streams", &[("org.apache.kafka", "kafka-streams", DEFAULT_VERSION)])
 }
 
 /// The folder with the jars of Kafka Connect and its file connectors.
 pub fn connect_jars() -> Result<PathBuf> {
-    let artifact = |name| ("org.apache.kafka", name, "4.1.0");
-    fetch("connect", &[artifact("connect-runtime"), artifact("connect-file"), LOG])
+    let artifact = |name| ("org.apache.kafka", name, DEFAULT_VERSION);
+    fetch("connect", &[artifact("connect-runtime"), artifact("connect-file")])
 }
 
 /// Group, name and version of an artifact.
 type Artifact<'a> = (&'a str, &'a str, &'a str);
-const LOG: Artifact<'_> = ("org.slf4j", "slf4j-simple", "1.7.36");
+/// Kafka asks for an older API, which would not find this logger.
+const LOGGING: [Artifact<'_>; 2] =
+    [("org.slf4j", "slf4j-api", "2.0.20"), ("org.slf4j", "slf4j-simple", "2.0.20")];
 
 fn fetch(folder: &str, artifacts: &[Artifact<'_>]) -> Result<PathBuf> {
     let dir = target_dir().join("kafka").join(folder);
     let jars = dir.join("jars");
     let complete = dir.join("complete");
     let _lock = lock(&dir)?;
-    if complete.exists() {
+    let pom = pom(&[artifacts, &LOGGING].concat());
+    if fs::read_to_string(&complete).is_ok_and(|fetched| fetched == pom) {
         return Ok(jars);
     }
-    fs::write(dir.join("pom.xml"), pom(artifacts))?;
+    let _ = fs::remove_dir_all(&jars);
+    fs::write(dir.join("pom.xml"), &pom)?;
     let mut maven = Command::new("mvn");
     maven.args(["--quiet", "--batch-mode", "dependency:copy-dependencies"]);
     maven.args(["-DincludeScope=runtime", "-DoutputDirectory=jars"]).current_dir(&dir);
@@ -236,7 +240,7 @@ fn fetch(folder: &str, artifacts: &[Artifact<'_>]) -> Result<PathBuf> {
     if !status.success() {
         bail!("Maven cannot fetch {artifacts:?}: check the versions and the network");
     }
-    fs::write(complete, "")?;
+    fs::write(complete, pom)?;
     Ok(jars)
 }
 

@@ -35,7 +35,7 @@ pub fn run(version: &str, port: u16) -> Result<()> {
         "http": baton.http(),
         "program": baton_process_tests::launcher::baton_path(),
         "tools": kafka::jars(DEFAULT_VERSION)?.join("*"),
-        "streams": [kafka::streams_jars()?.join("*"), languages::streams_class("WordCount")?],
+        "streams": [kafka::streams_jars()?.join("*"), languages::java_classes()?],
     });
     let status = languages::run_series(languages::lag()?.arg(setup.to_string()))?;
     ensure!(status.success(), "a step has failed");

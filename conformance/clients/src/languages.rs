@@ -7,7 +7,8 @@ use crate::{
 use anyhow::{Result, bail};
 use baton_process_tests::launcher::{Process, try_output};
 use std::{
-    fs,
+    collections::BTreeMap,
+    fs, iter,
     path::{Path, PathBuf},
     process::{Command, ExitStatus, Stdio},
 };
@@ -28,7 +29,6 @@ pub type Lack = (&'static [&'static str], &'static str, &'static str);
 enum Language {
     Python,
     Java,
-    JavaStreams,
     Go,
     JavaScript,
 }
@@ -37,9 +37,9 @@ pub const BOTH: &[&str] = &["consumer", "classic"];
 const CONSUMER: &[&str] = &["consumer"];
 pub const CLASSIC: &[&str] = &["classic"];
 
-/// All clients. The name is the argument of the member program.
+/// All clients. The name is the argument of the host.
 pub static CLIENTS: [Client; 9] = [
-    client("librdkafka", "2.16.2", BOTH, Language::Python, &[]),
+    client("librdkafka", "2.17.0", BOTH, Language::Python, &[]),
     client("java", kafka::DEFAULT_VERSION, BOTH, Language::Java, &[]),
     client(
         "franz-go",
@@ -94,11 +94,11 @@ pub static CLIENTS: [Client; 9] = [
 
 /// An application without state. Its partitions are tasks.
 pub static KAFKA_STREAMS: Client =
-    client("kafka-streams", kafka::DEFAULT_VERSION, &["streams"], Language::JavaStreams, &[]);
+    client("kafka-streams", kafka::DEFAULT_VERSION, &["streams"], Language::Java, &[]);
 
 /// The same application with the classic protocol.
 pub static KAFKA_STREAMS_CLASSIC: Client =
-    client("kafka-streams", kafka::DEFAULT_VERSION, CLASSIC, Language::JavaStreams, &[]);
+    client("kafka-streams", kafka::DEFAULT_VERSION, CLASSIC, Language::Java, &[]);
 
 const fn client(
     name: &'static str,
@@ -114,7 +114,7 @@ fn version(name: &str) -> &'static str {
     CLIENTS.iter().find(|c| c.name == name).map_or("", |c| c.version)
 }
 
-/// The folder with the member programs.
+/// The folder with the hosts.
 pub fn sources() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("members")
 }
@@ -122,85 +122,45 @@ pub fn sources() -> PathBuf {
 impl Client {
     /// Installs the client. Fails with a message if its language is missing.
     pub fn install(&self) -> Result<()> {
-        match self.language {
-            Language::Python => python().map(drop),
-            Language::Java => java_class().map(drop),
-            Language::JavaStreams => streams_class("Tasks").map(drop),
-            Language::Go => go_program().map(drop),
-            Language::JavaScript => node_script(&sources(), "member.mjs").map(drop),
-        }
+        self.host().map(drop)
     }
 
-    /// The command that starts a member of a group.
-    pub fn member(
-        &self,
-        protocol: &str,
-        addresses: &str,
-        group: &str,
-        topic: &str,
-    ) -> Result<Command> {
+    /// Installs the client, and returns the command that runs its members.
+    pub fn host(&self) -> Result<Command> {
         let mut command = match self.language {
             Language::Python => {
                 let mut command = Command::new(python()?);
-                command.arg("-B").arg(sources().join("member.py"));
+                command.arg("-B").arg(sources().join("host.py"));
                 command
             }
             Language::Java => {
-                let jars = kafka::jars(kafka::DEFAULT_VERSION)?;
-                let mut command = kafka::java(&[&jars.join("*"), &java_class()?], "Member");
-                command.args([protocol, addresses, group, topic]);
-                return Ok(command);
-            }
-            Language::JavaStreams => {
                 let jars = kafka::streams_jars()?.join("*");
-                let mut command = kafka::java(&[&jars, &streams_class("Tasks")?], "Tasks");
-                command.args([protocol, addresses, group, topic]);
-                return Ok(command);
+                kafka::java(&[&jars, &java_classes()?], "Host")
             }
-            Language::Go => Command::new(go_program()?),
-            Language::JavaScript => node(&node_script(&sources(), "member.mjs")?),
-        };
-        command.args([self.name, protocol, addresses, group, topic]);
-        Ok(command)
-    }
-
-    /// Installs the client, and returns the command that runs many members in one process.
-    pub fn churn_host(&self) -> Result<Command> {
-        let hosts = sources().with_file_name("churn").join("hosts");
-        let mut command = match self.language {
-            Language::Python => {
-                let mut command = Command::new(python()?);
-                command.arg(hosts.join("members.py"));
+            Language::Go => Command::new(go_host()?),
+            Language::JavaScript => {
+                let mut command = Command::new("node");
+                command.arg(node_host()?);
                 command
             }
-            Language::Java | Language::JavaStreams => {
-                let jars = kafka::streams_jars()?.join("*");
-                kafka::java(&[&jars, &compile_with_streams(&hosts, "Members")?], "Members")
-            }
-            Language::Go => {
-                Command::new(build_go("go-host", &hosts, &["members.go", "clients.go"])?)
-            }
-            Language::JavaScript => node(&node_script(&hosts, "members.mjs")?),
         };
         command.arg(self.name);
         Ok(command)
     }
 
-    /// Installs the client, and returns the command that runs consumers with its default settings.
-    pub fn consumers_host(&self) -> Result<Command> {
-        let mut command = match self.language {
-            Language::Python => comparison("consumers.py")?,
-            Language::Java => {
-                let jars = kafka::streams_jars()?.join("*");
-                let class = compile_with_streams(&comparisons(), "Consumers")?;
-                kafka::java(&[&jars, &class], "Consumers")
-            }
-            Language::Go => Command::new(build_go("go-consumers", &comparisons(), &GO_CONSUMERS)?),
-            Language::JavaStreams | Language::JavaScript => bail!("{} has no host", self.name),
-        };
-        command.arg(self.name);
-        Ok(command)
+    /// The same command, for a script.
+    pub fn host_words(&self) -> Result<Vec<String>> {
+        let host = self.host()?;
+        let words = iter::once(host.get_program()).chain(host.get_args());
+        Ok(words.map(|word| word.to_string_lossy().into_owned()).collect())
     }
+}
+
+/// Downloads and compiles all clients and these versions of Kafka.
+pub fn install_all(versions: &[String]) -> Result<()> {
+    versions.iter().try_for_each(|version| kafka::jars(version).map(drop))?;
+    kafka::connect_jars()?;
+    CLIENTS.iter().try_for_each(Client::install)
 }
 
 fn comparisons() -> PathBuf {
@@ -276,24 +236,27 @@ fn python() -> Result<PathBuf> {
     Ok(dir.join("bin/python"))
 }
 
-fn java_class() -> Result<PathBuf> {
-    let source = sources().join("Member.java");
-    installed("java", &fs::read_to_string(&source)?, |dir| {
-        let jars = kafka::jars(kafka::DEFAULT_VERSION)?.join("*");
-        succeed(Command::new("javac").arg("-cp").arg(jars).arg("-d").arg(dir).arg(&source))
-    })
+/// The names and texts of the files in `members/` that have this extension.
+fn read_sources(extension: &str) -> Result<BTreeMap<String, String>> {
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(sources())? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if name.ends_with(extension) {
+            let text = fs::read_to_string(sources().join(&name))?;
+            files.insert(name, text);
+        }
+    }
+    Ok(files)
 }
 
-/// The folder with a compiled program for Kafka Streams.
-pub fn streams_class(name: &str) -> Result<PathBuf> {
-    compile_with_streams(&sources(), name)
-}
-
-fn compile_with_streams(folder: &Path, name: &str) -> Result<PathBuf> {
-    let source = folder.join(name).with_extension("java");
-    installed(name, &fs::read_to_string(&source)?, |dir| {
-        let jars = kafka::streams_jars()?.join("*");
-        succeed(Command::new("javac").arg("-cp").arg(jars).arg("-d").arg(dir).arg(&source))
+/// The folder with the compiled Java programs. They need the jars of Kafka Streams.
+pub fn java_classes() -> Result<PathBuf> {
+    let files = read_sources(".java")?;
+    let jars = kafka::streams_jars()?.join("*");
+    installed("java", &format!("{files:?}"), |dir| {
+        let mut javac = Command::new("javac");
+        javac.current_dir(sources()).arg("-cp").arg(jars).arg("-d").arg(dir);
+        succeed(javac.args(files.keys()))
     })
 }
 
@@ -307,61 +270,43 @@ pub fn go_module(client: &str) -> String {
     format!("github.com/{owner}/{client}@v{}", version(client))
 }
 
-const GO_MEMBER_FILES: [&str; 3] = ["member.go", "kafka_go.go", "transactions.go"];
-const GO_CONSUMERS: [&str; 1] = ["consumers.go"];
-
-fn go_program() -> Result<PathBuf> {
-    build_go("go", &sources(), &GO_MEMBER_FILES)
+fn go_host() -> Result<PathBuf> {
+    Ok(go_module_with("go-build", &["build", "-o", "host", "."])?.join("host"))
 }
 
-/// Lints the Go members, which have no module in the repository.
+/// Lints the Go host, which has no module in the repository.
 pub fn vet_go() -> Result<()> {
-    go_module_with("go-vet", &sources(), &GO_MEMBER_FILES, &["vet", "."])?;
-    go_module_with("go-vet-consumers", &comparisons(), &GO_CONSUMERS, &["vet", "."]).map(drop)
+    go_module_with("go-vet", &["vet", "."]).map(drop)
 }
 
-fn build_go(name: &str, folder: &Path, files: &[&str]) -> Result<PathBuf> {
-    Ok(go_module_with(name, folder, files, &["build", "-o", "member", "."])?.join("member"))
-}
-
-/// Creates a module from these files, and runs a command of `go` in it. Returns its directory.
-fn go_module_with(name: &str, folder: &Path, files: &[&str], command: &[&str]) -> Result<PathBuf> {
+/// Creates a module from the Go files, and runs a command of `go` in it. Returns its directory.
+fn go_module_with(name: &str, command: &[&str]) -> Result<PathBuf> {
     let modules = ["franz-go", "sarama", "kafka-go"].map(go_module);
-    let texts = files.iter().map(|file| fs::read_to_string(folder.join(file)));
-    let texts = texts.collect::<Result<Vec<_>, _>>()?;
-    installed(name, &format!("{modules:?}{texts:?}"), |dir| {
+    let files = read_sources(".go")?;
+    installed(name, &format!("{modules:?}{files:?}"), |dir| {
         let go = |args: &[&str]| succeed(Command::new("go").current_dir(dir).args(args));
-        files.iter().zip(&texts).try_for_each(|(file, text)| fs::write(dir.join(file), text))?;
-        fs::write(dir.join("go.mod"), "module member\n\ngo 1.27\n")?;
+        files.iter().try_for_each(|(file, text)| fs::write(dir.join(file), text))?;
+        fs::write(dir.join("go.mod"), "module host\n\ngo 1.27\n")?;
         go(&["get", &modules[0], &modules[1], &modules[2]])?;
         go(&["mod", "tidy"])?;
         go(command)
     })
 }
 
-fn node(script: &Path) -> Command {
-    let mut command = Command::new("node");
-    command.arg(script);
-    command
-}
-
-fn node_script(folder: &Path, file: &str) -> Result<PathBuf> {
+fn node_host() -> Result<PathBuf> {
     let packages = [
         format!("kafkajs@{}", version("kafkajs")),
         format!("@platformatic/kafka@{}", version("platformatic-kafka")),
     ];
-    let dir = installed("node", &packages.join(" "), |dir| {
+    let files = read_sources(".mjs")?;
+    let dir = installed("node", &format!("{packages:?}{files:?}"), |dir| {
+        // Node.js looks for packages beside the script.
+        files.iter().try_for_each(|(file, text)| fs::write(dir.join(file), text))?;
         fs::write(dir.join("package.json"), "{}")?;
         let mut npm = Command::new("npm");
         succeed(npm.current_dir(dir).args(["install", "--no-audit", "--no-fund"]).args(&packages))
     })?;
-    let _lock = kafka::lock(&dir)?;
-    // Node looks for packages beside the script.
-    let (script, source) = (dir.join(file), fs::read(folder.join(file))?);
-    if !fs::read(&script).is_ok_and(|copy| copy == source) {
-        fs::write(&script, source)?;
-    }
-    Ok(script)
+    Ok(dir.join("host.mjs"))
 }
 
 /// Runs a series of tests that prints its own progress.

@@ -42,7 +42,7 @@ impl<'a> Group<'a> {
         let topic = format!("{}-other", self.case.group);
         self.case.admin.execute(&format!("create {topic} {PARTITIONS}"))?;
         self.members.remove(0).close()?;
-        self.members.push(self.case.join_with(self.case.protocol, &topic, &[])?);
+        self.members.push(self.case.join_as(self.case.protocol, &topic)?);
         wait_for_partitions(&mut self.members, PARTITIONS)?;
         Ok(self)
     }

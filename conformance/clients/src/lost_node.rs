@@ -64,15 +64,15 @@ impl Committer {
             // Kafka coordinates a group with such a long id, as it does during a migration.
             _ => (format!("{name:x<250}"), "input"),
         };
-        let mut command = client.member(work, &baton.addresses, &group, topic)?;
-        command.env("DEFAULTS", "yes");
+        let arguments = format!("{work} {} {group} {topic}", baton.addresses);
+        let mut host = client.host()?;
         if setup.starts_with("ports") {
-            command.env_remove(CA);
+            host.env_remove(CA);
         }
         Ok(Self {
             client: client.name,
             work,
-            member: Member::start(client.name, &mut command, &Owners::default())?,
+            member: Member::start(client.name, &mut host, &arguments, &Owners::default())?,
             attempted: None,
             completed: None,
             committed_at: Instant::now(),

@@ -94,9 +94,13 @@ Sends 1,000 groups in every request that takes a list of groups.
 
 Cuts each node in turn off from Kafka, in network namespaces.
 
+       cargo run -p baton-kafka-clients -- install [VERSION …]
+
+Downloads and compiles all clients and each VERSION of Kafka, which otherwise happens on first use.
+
        cargo run -p baton-kafka-clients -- vet
 
-Runs `go vet` on the Go members.";
+Runs `go vet` on the Go host.";
 
 fn main() -> Result<()> {
     let args: Vec<String> = env::args().skip(1).collect();
@@ -145,6 +149,9 @@ fn main() -> Result<()> {
         Some((command, [])) if command == "upstream-cuts" => upstream_cuts::run(),
         Some((command, [])) if command == "procedures" => procedures::run(),
         Some((command, [])) if command == "held" => held::run(reserve_ports(3).start),
+        Some((command, rest)) if command == "install" => {
+            languages::install_all(&client_options(rest)?.versions)
+        }
         Some((command, [])) if command == "vet" => languages::vet_go(),
         _ => bail!("{USAGE}"),
     }

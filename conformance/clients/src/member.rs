@@ -1,7 +1,7 @@
-//! A process with one member of a group. `README.md` describes what it reads and prints.
+//! A host with one member of a group. `README.md` describes what it reads and prints.
 
-use anyhow::{Context, Result, bail};
-use baton_process_tests::launcher::Process;
+use anyhow::{Context, Result, bail, ensure};
+use baton_process_tests::{http::monotonic_ns, launcher::Process};
 use baton_testkit::try_eventually;
 use std::{
     cell::RefCell,
@@ -13,13 +13,24 @@ use std::{
     slice,
     sync::mpsc::{Receiver, Sender, channel},
     thread,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 /// Time limit for each step of a scenario.
 pub const TIMEOUT: Duration = Duration::from_secs(90);
+/// The options of a member that notices changes soon, so that a scenario waits less.
+pub const QUICK: &str = "quick=yes session_ms=10000";
+/// The member's name in its host.
+const NAME: &str = "member";
+/// This client also delivers the records of a fetch that began before a rebalance.
+const LATE_FETCH: (&str, Duration) = ("platformatic-kafka", Duration::from_millis(400));
 
-/// When a member had a partition, in milliseconds since 1970.
+/// The options of a static member, whose session outlasts a restart.
+pub fn static_member(instance: &str) -> String {
+    format!("quick=yes session_ms=45000 instance={instance}")
+}
+
+/// When a member had a partition, in milliseconds on the monotonic clock.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Ownership {
     partition: u64,
@@ -71,8 +82,7 @@ pub fn forward_lines(
 }
 
 fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+    monotonic_ns() / 1_000_000
 }
 
 /// A running member. Dropping it kills the process.
@@ -86,21 +96,31 @@ pub struct Member {
     assigned: BTreeMap<u64, u64>,
     /// How often `assigned` has changed.
     pub assignments: u64,
-    /// When that was the last time, and when the member subscribed, in milliseconds since 1970.
+    /// When that was the last time, and when the member subscribed, in milliseconds.
     pub changed_at: u64,
     pub subscribed_at: Option<u64>,
     /// The records since the last call of [`read_all_records`].
     pub records: Vec<u64>,
     /// Whether the last command has succeeded. `None`: it still runs.
     pub has_succeeded: Option<bool>,
+    is_closed: bool,
     /// What the process has printed as errors.
     errors: Vec<String>,
 }
 
 impl Member {
-    pub fn start(name: &'static str, command: &mut Command, owners: &Owners) -> Result<Self> {
-        let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = Process::spawn(command)?;
+    /// `arguments` are those of the command `start`, from the protocol on. The member commits only
+    /// when it is told to.
+    pub fn start(
+        name: &'static str,
+        host: &mut Command,
+        arguments: &str,
+        owners: &Owners,
+    ) -> Result<Self> {
+        host.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = Process::spawn(host)?;
+        let input = process.child.stdin.as_mut().context("the process has an input")?;
+        writeln!(input, "start {NAME} {} commits=manual", arguments.trim_end())?;
         let (sender, lines) = channel();
         let output = process.child.stdout.take().context("the process has an output")?;
         forward_lines(output, sender.clone(), "");
@@ -117,20 +137,27 @@ impl Member {
             subscribed_at: None,
             records: Vec::new(),
             has_succeeded: None,
+            is_closed: false,
             errors: Vec::new(),
         })
     }
 
-    /// Reads what the process has printed.
+    /// Reads what the process has printed. Fails if the member has stopped.
     pub fn update(&mut self) -> Result<()> {
+        self.read_events();
+        ensure!(!self.is_closed, "the client has ended: {}", self.describe());
+        Ok(())
+    }
+
+    fn read_events(&mut self) {
         while let Ok(line) = self.lines.try_recv() {
             self.handle_event(&line);
         }
         if self.process.status().is_some() {
             self.read_to_end();
-            bail!("the client has ended: {}", self.describe());
+            self.is_closed = true;
+            self.has_succeeded = Some(false);
         }
-        Ok(())
     }
 
     fn handle_event(&mut self, line: &str) {
@@ -138,31 +165,41 @@ impl Member {
             self.errors.push(error.to_owned());
             return;
         }
-        let mut words = line.split(' ');
-        let name = words.next();
-        let mut numbers = words.filter_map(|w| w.parse().ok());
-        match (name, numbers.next()) {
-            (Some("assigned"), Some(time)) => self.set_assigned(time, numbers.collect()),
-            (Some("subscribes"), Some(time)) => self.subscribed_at = Some(time),
-            (Some("record"), Some(value)) => self.records.push(value),
-            (Some(end @ ("done" | "failed")), _) => self.has_succeeded = Some(end == "done"),
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [nanoseconds, NAME, event, details @ ..] = &words[..] else { return };
+        let time = nanoseconds.parse::<u64>().expect("an event starts with its time") / 1_000_000;
+        let numbers = details.iter().filter_map(|word| word.parse::<u64>().ok());
+        match *event {
+            "assigned" => self.add_partitions(time, numbers),
+            "revoked" | "lost" => self.remove_partitions(time, numbers),
+            "subscribes" => self.subscribed_at = Some(time),
+            "record" => self.records.extend(numbers.skip(2)),
+            "done" => self.has_succeeded = Some(true),
+            "failed" => self.has_succeeded = Some(false),
+            "closed" => self.is_closed = true,
             _ => {}
+        }
+        if matches!(*event, "failed" | "error") {
+            self.errors.push(details.join(" "));
         }
     }
 
-    fn set_assigned(&mut self, time: u64, partitions: BTreeSet<u64>) {
-        let mut owners = self.owners.owned.borrow_mut();
-        self.assigned.retain(|&partition, &mut from| {
-            let is_kept = partitions.contains(&partition);
-            if !is_kept {
-                owners.push(Ownership { partition, from, until: time });
-            }
-            is_kept
-        });
+    fn add_partitions(&mut self, time: u64, partitions: impl Iterator<Item = u64>) {
         for partition in partitions {
             self.assigned.entry(partition).or_insert(time);
         }
-        (self.assignments, self.changed_at) = (self.assignments + 1, time);
+        self.assignments += 1;
+        self.changed_at = time;
+    }
+
+    fn remove_partitions(&mut self, until: u64, partitions: impl IntoIterator<Item = u64>) {
+        for partition in partitions {
+            if let Some(from) = self.assigned.remove(&partition) {
+                self.owners.owned.borrow_mut().push(Ownership { partition, from, until });
+                self.assignments += 1;
+                self.changed_at = until;
+            }
+        }
     }
 
     pub fn cpu_ms(&self) -> f64 {
@@ -193,18 +230,13 @@ impl Member {
     pub fn send(&mut self, command: &str) -> Result<()> {
         self.has_succeeded = None;
         let input = self.process.child.stdin.as_mut().context("the process has an input")?;
-        Ok(writeln!(input, "{command}")?)
+        Ok(writeln!(input, "{command} {NAME}")?)
     }
 
     /// Executes a command and waits until it is done.
     pub fn execute(&mut self, command: &str) -> Result<()> {
         let began = Instant::now();
-        if !self.attempt(command)? {
-            // The reason arrives through another pipe, so it can be later.
-            thread::sleep(Duration::from_millis(500));
-            self.update()?;
-            bail!("{command} has failed: {}", self.describe());
-        }
+        ensure!(self.attempt(command)?, "{command} has failed: {}", self.describe());
         self.owners.calls.borrow_mut().push((command.into(), began.elapsed()));
         Ok(())
     }
@@ -225,17 +257,15 @@ impl Member {
 
     /// Leaves the group and ends the process. Returns when it gave up its partitions.
     pub fn close(mut self) -> Result<u64> {
-        self.send("close")?;
+        self.send("stop")?;
         let began = Instant::now();
-        let status = self
-            .process
-            .wait_within(TIMEOUT)
-            .with_context(|| format!("the client does not close: {}", self.describe()))?;
+        let closed = try_eventually("the client closes", TIMEOUT, || {
+            self.read_events();
+            self.is_closed
+        });
+        closed.with_context(|| self.describe())?;
         self.owners.calls.borrow_mut().push(("close".into(), began.elapsed()));
-        self.read_to_end();
-        if !status.success() {
-            bail!("the client has failed: {}", self.describe());
-        }
+        ensure!(self.has_succeeded.is_none(), "the client has failed: {}", self.describe());
         Ok(self.changed_at)
     }
 }
@@ -243,7 +273,7 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.process.kill();
         self.read_to_end();
-        self.set_assigned(now_ms(), BTreeSet::new());
+        self.remove_partitions(now_ms(), self.partitions());
     }
 }
 
@@ -281,7 +311,11 @@ pub fn wait_for_partitions_within(
         let all: BTreeSet<u64> = members.iter().flat_map(|m| m.assigned.keys()).copied().collect();
         let is_balanced = members.iter().all(|m| m.assigned.len() == count / members.len());
         count == partitions as usize && all.len() == count && is_balanced
-    })
+    })?;
+    if members.iter().any(|member| member.name == LATE_FETCH.0) {
+        thread::sleep(LATE_FETCH.1);
+    }
+    Ok(())
 }
 
 /// Waits until the members have read the numbers of a range, each of them once, and nothing else.

@@ -8,7 +8,7 @@ use crate::{
     baton::Baton,
     kafka::{self, DEFAULT_VERSION, Kafka},
     languages::{BOTH, CLIENTS, output},
-    member::{Member, wait_for_partitions},
+    member::{static_member, wait_for_partitions},
     scenarios::{Case, PARTITIONS, Target},
 };
 use anyhow::{Context, Result, ensure};
@@ -95,9 +95,7 @@ fn roll_back_static_members(servers: &Servers) -> Result<()> {
     let admin = Admin::start(&servers.kafka)?;
     let target = Target { addresses: servers.baton.clone(), protocols: BOTH, upstream: None };
     let consume = |case: &mut Case<'_>, address: &str| {
-        let mut command = java.member(case.protocol, address, &case.group, &case.group)?;
-        let mut members =
-            vec![Member::start(java.name, command.env("INSTANCE", "a"), &case.owners)?];
+        let mut members = vec![case.join_at(address, &static_member("a"))?];
         wait_for_partitions(&mut members, PARTITIONS)?;
         case.process_records(&mut members, 60)?;
         members.remove(0).close()

@@ -6,7 +6,7 @@ use crate::{
     baton::Baton,
     kafka::Kafka,
     languages::{BOTH, CLIENTS, KAFKA_STREAMS},
-    member::{Member, wait_for_partitions},
+    member::{Member, QUICK, wait_for_partitions},
     scenarios::{Case, PARTITIONS, Target},
 };
 use anyhow::{Context, Result};
@@ -76,21 +76,21 @@ pub fn run(options: &Options) -> Result<()> {
 
 /// Changes the groups in turn, so that all systems see the same machine.
 fn measure(options: &Options, groups: &mut [Group<'_>]) {
-    let interval = options.commit_ms.map(|ms| ms.to_string());
-    let mut env = vec![("CONNECT_FIRST", "1")];
-    env.extend(interval.iter().map(|ms| ("COMMIT_MS", ms.as_str())));
+    let commits = options.commit_ms.map(|ms| format!("commit_ms={ms}")).unwrap_or_default();
+    // Otherwise loading the library would be measured too.
+    let member = format!("{QUICK} connect_first=yes {commits}");
     let mut each = |step: &dyn Fn(&mut Group<'_>) -> Result<()>| {
         for group in groups.iter_mut().filter(|group| group.result.is_ok()) {
             group.result = step(group);
         }
     };
     for _ in 0..MEMBERS {
-        each(&|group| group.add_member(&env));
+        each(&|group| group.add_member(&member));
         each(&|group| group.settle());
     }
     for round in 0..options.rounds {
         let pause = options.pause + PAUSE_STEP * round as u32;
-        each(&|group| group.measure_join(pause, &env));
+        each(&|group| group.measure_join(pause, &member));
         each(&|group| group.measure_leave(pause));
     }
 }
@@ -113,8 +113,8 @@ impl<'a> Group<'a> {
         Self { system, case, members, settled: Instant::now(), joins, leaves, result: Ok(()) }
     }
 
-    fn add_member(&mut self, env: &[(&str, &str)]) -> Result<()> {
-        self.members.push(self.case.join_with(self.case.protocol, &self.case.group, env)?);
+    fn add_member(&mut self, options: &str) -> Result<()> {
+        self.members.push(self.case.join_with(options)?);
         Ok(())
     }
 
@@ -124,9 +124,9 @@ impl<'a> Group<'a> {
         Ok(())
     }
 
-    fn measure_join(&mut self, pause: Duration, env: &[(&str, &str)]) -> Result<()> {
+    fn measure_join(&mut self, pause: Duration, options: &str) -> Result<()> {
         sleep(pause.saturating_sub(self.settled.elapsed()));
-        self.add_member(env)?;
+        self.add_member(options)?;
         self.settle()?;
         let began = self.members[MEMBERS].subscribed_at.context("the member has not subscribed")?;
         self.joins.push(last_change(&self.members).saturating_sub(began));

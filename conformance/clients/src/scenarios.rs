@@ -4,7 +4,8 @@ use crate::{
     admin::Admin,
     languages::{Client, Lack},
     member::{
-        Member, Owners, TIMEOUT, read_records, wait_for_partitions, wait_for_partitions_within,
+        Member, Owners, QUICK, TIMEOUT, read_records, static_member, wait_for_partitions,
+        wait_for_partitions_within,
     },
     tools,
 };
@@ -85,6 +86,8 @@ pub struct Case<'a> {
     pub admin: &'a Admin,
     pub group: String,
     pub owners: Owners,
+    /// Variables for the members' hosts.
+    pub env: Vec<(String, String)>,
     sent: u64,
     /// The times of the steps that have ended.
     pub steps: Vec<Duration>,
@@ -111,6 +114,7 @@ impl<'a> Case<'a> {
             admin,
             group,
             owners,
+            env: Vec::new(),
             sent: 0,
             steps,
             names: &[],
@@ -148,13 +152,27 @@ impl<'a> Case<'a> {
     }
 
     pub fn join(&self) -> Result<Member> {
-        self.join_with(self.protocol, &self.group, &[])
+        self.join_with(QUICK)
     }
 
-    pub fn join_with(&self, protocol: &str, topic: &str, env: &[(&str, &str)]) -> Result<Member> {
-        let addresses = &self.target.addresses;
-        let mut command = self.client.member(protocol, addresses, &self.group, topic)?;
-        Member::start(self.client.name, command.envs(env.iter().copied()), &self.owners)
+    /// `README.md` lists the options.
+    pub fn join_with(&self, options: &str) -> Result<Member> {
+        self.join_at(&self.target.addresses, options)
+    }
+
+    pub fn join_at(&self, addresses: &str, options: &str) -> Result<Member> {
+        let Self { protocol, group, .. } = self;
+        self.start(&format!("{protocol} {addresses} {group} {group} {options}"), &self.owners)
+    }
+
+    pub fn join_as(&self, protocol: &str, topic: &str) -> Result<Member> {
+        let (addresses, group) = (&self.target.addresses, &self.group);
+        self.start(&format!("{protocol} {addresses} {group} {topic} {QUICK}"), &self.owners)
+    }
+
+    fn start(&self, arguments: &str, owners: &Owners) -> Result<Member> {
+        let mut host = self.client.host()?;
+        Member::start(self.client.name, host.envs(self.env.iter().cloned()), arguments, owners)
     }
 
     /// Lets the members read and commit new records, each of them once.
@@ -181,8 +199,8 @@ impl<'a> Case<'a> {
         let commit = admin.execute(&format!("reset {group} {group} {PARTITIONS}"));
         let error = commit.err().context("Kafka has accepted a commit that bypasses Baton")?;
         ensure!(error.to_string().contains("UNKNOWN_MEMBER_ID"), "unexpected: {error}");
-        let mut command = self.client.member(self.protocol, address, group, group)?;
-        Ok(Some(Member::start(self.client.name, &mut command, &Owners::default())?))
+        let arguments = format!("{} {address} {group} {group} {QUICK}", self.protocol);
+        self.start(&arguments, &Owners::default()).map(Some)
     }
 }
 
@@ -230,8 +248,7 @@ fn join_and_leave(case: &mut Case<'_>) -> Result<()> {
 /// A static member that returns within its session finds its partitions, and no other member
 /// notices.
 fn restart_static_member(case: &mut Case<'_>) -> Result<()> {
-    let join =
-        |case: &Case<'_>, id| case.join_with(case.protocol, &case.group, &[("INSTANCE", id)]);
+    let join = |case: &Case<'_>, id| case.join_with(&static_member(id));
     let mut members = vec![join(case, "a")?];
     wait_for_partitions(&mut members, PARTITIONS)?;
     members.push(join(case, "b")?);
@@ -249,7 +266,7 @@ fn restart_static_member(case: &mut Case<'_>) -> Result<()> {
 }
 
 fn subscribe_to_new_topic(case: &mut Case<'_>) -> Result<()> {
-    let mut members = vec![case.join_with(case.protocol, &format!("^{}.*", case.group), &[])?];
+    let mut members = vec![case.join_as(case.protocol, &format!("^{}.*", case.group))?];
     case.process_records(&mut members, 60)?;
     let topic = format!("{}-2", case.group);
     case.admin.execute(&format!("create {topic} 1"))?;
@@ -259,8 +276,7 @@ fn subscribe_to_new_topic(case: &mut Case<'_>) -> Result<()> {
 
 /// Copies records to another topic in transactions. An aborted one leaves no trace.
 fn copy_exactly_once(case: &mut Case<'_>) -> Result<()> {
-    let join =
-        |case: &Case<'_>| case.join_with(case.protocol, &case.group, &[("TRANSACTIONS", "yes")]);
+    let join = |case: &Case<'_>| case.join_with(&format!("{QUICK} transactional=yes"));
     case.admin.execute(&format!("create {}-copy 1", case.group))?;
     let mut members = vec![join(case)?];
     for is_aborted in [false, true, false] {
@@ -285,7 +301,7 @@ fn change_protocol(case: &mut Case<'_>) -> Result<()> {
     wait_for_partitions(&mut members, PARTITIONS)?;
     case.process_records(&mut members, 60)?;
     for protocol in [other, other, case.protocol, case.protocol] {
-        members.push(case.join_with(protocol, &case.group, &[])?);
+        members.push(case.join_as(protocol, &case.group)?);
         wait_for_partitions(&mut members, PARTITIONS)?;
         members.remove(0).close()?;
         wait_for_partitions(&mut members, PARTITIONS)?;
@@ -298,11 +314,7 @@ fn change_protocol(case: &mut Case<'_>) -> Result<()> {
 /// over.
 fn move_from_kafka(case: &mut Case<'_>) -> Result<()> {
     let upstream = case.target.upstream.as_ref().context("Kafka is not behind Baton")?;
-    let join_kafka = |case: &Case<'_>| {
-        let group = &case.group;
-        let mut command = case.client.member(case.protocol, &upstream.address, group, group)?;
-        Member::start(case.client.name, &mut command, &case.owners)
-    };
+    let join_kafka = |case: &Case<'_>| case.join_at(&upstream.address, QUICK);
     let mut members = vec![join_kafka(case)?, join_kafka(case)?];
     wait_for_partitions(&mut members, PARTITIONS)?;
     case.process_records(&mut members, 60)?;

@@ -17,12 +17,11 @@ pub struct Group {
 }
 
 impl Group {
-    /// `env` is the environment of both members.
-    pub fn start(case: &Case<'_>, env: &[(&str, &str)]) -> Result<Self> {
+    pub fn start(case: &Case<'_>) -> Result<Self> {
         let (name, protocol) = (case.group.clone(), case.protocol);
         let mut group = Self { name, protocol, members: Vec::new() };
         for _ in 0..2 {
-            group.members.push(case.join_with(protocol, &case.group, env)?);
+            group.members.push(case.join()?);
             group.has_moved()?;
         }
         Ok(group)

@@ -4,7 +4,7 @@ use crate::{
     admin::Admin,
     baton::Baton,
     kafka::{self, Kafka},
-    languages::streams_class,
+    languages::java_classes,
 };
 use anyhow::{Context, Result, anyhow, bail};
 use std::{
@@ -47,7 +47,7 @@ struct Instance {
 impl Instance {
     /// The instance continues with the state that it has in `dir`.
     fn start(addresses: &str, dir: &Path, number: usize) -> Result<Self> {
-        let class = streams_class("WordCount")?;
+        let class = java_classes()?;
         let state = dir.join(format!("state-{number}"));
         let log = dir.join(format!("instance-{number}.log"));
         let output = File::options().create(true).append(true).open(&log)?;

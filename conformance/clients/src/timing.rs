@@ -6,7 +6,7 @@ use crate::{
     baton::Baton,
     kafka::Kafka,
     languages::{BOTH, CLASSIC, CLIENTS, Client, KAFKA_STREAMS, KAFKA_STREAMS_CLASSIC},
-    member::wait_for_partitions,
+    member::{QUICK, static_member, wait_for_partitions},
     scenarios::{Case, FROM_KAFKA, PARTITIONS, SCENARIOS, Scenario, Target},
 };
 use anyhow::{Context, Result, anyhow, ensure};
@@ -28,21 +28,20 @@ const WITH_LIMIT: [&str; 3] = ["librdkafka", "kafka-python", "sarama"];
 
 /// Calls of an idle member, which could wait for its held heartbeat.
 static IDLE_SCENARIOS: [Scenario; 3] = [
-    Scenario { steps: &[CLOSE], run: |case| close(case, &[]) },
-    Scenario { steps: &[STATIC_CLOSE], run: |case| close(case, &[("INSTANCE", "a")]) },
+    Scenario { steps: &[CLOSE], run: |case| close(case, QUICK) },
+    Scenario { steps: &[STATIC_CLOSE], run: |case| close(case, &static_member("a")) },
     Scenario { steps: &[ONE_IN_FLIGHT], run: commit_with_one_request_in_flight },
 ];
 
-fn close(case: &mut Case<'_>, env: &[(&str, &str)]) -> Result<()> {
-    let mut members = vec![case.join_with(case.protocol, &case.group, env)?];
+fn close(case: &mut Case<'_>, options: &str) -> Result<()> {
+    let mut members = vec![case.join_with(options)?];
     wait_for_partitions(&mut members, PARTITIONS)?;
     thread::sleep(IDLE);
     members.remove(0).close().map(drop)
 }
 
 fn commit_with_one_request_in_flight(case: &mut Case<'_>) -> Result<()> {
-    let mut members =
-        vec![case.join_with(case.protocol, &case.group, &[("ONE_IN_FLIGHT", "yes")])?];
+    let mut members = vec![case.join_with(&format!("{QUICK} one_in_flight=yes"))?];
     for _ in 0..3 {
         case.process_records(&mut members, 12)?;
         thread::sleep(IDLE);

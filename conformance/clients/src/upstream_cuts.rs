@@ -51,7 +51,7 @@ pub fn run() -> Result<()> {
     let mut groups = Vec::new();
     for (target, protocol) in targets.iter().flat_map(|t| BOTH.iter().map(move |p| (t, p))) {
         let case = Case::new(client, protocol, target, &admin)?;
-        let mut members = vec![case.join_with(protocol, &case.group, &[("DEFAULTS", "yes")])?];
+        let mut members = vec![case.join_with("")?];
         wait_for_partitions(&mut members, PARTITIONS)?;
         groups.push((case, members));
     }
