@@ -143,17 +143,21 @@ impl Shard {
 
     /// A shard from the snapshot of any replica. Fails if the snapshot has another feature level or
     /// cannot be read.
+    #[inline]
     pub fn restore(id: u16, limits: Limits, snapshot: &[u8]) -> Result<Shard, String> {
         let mut s = Shard::new(id, limits);
         s.install(snapshot)?;
         Ok(s)
     }
     /// The replicated state as bytes: the feature level, then the content.
+    #[inline]
     pub fn snapshot(&self) -> Vec<u8> {
         encoding::encode(FeatureLevel::NEWEST, &self.state)
     }
     /// Replaces the state with a snapshot, with the errors of [`restore`](Shard::restore). A leader
     /// steps down.
+    // A node has its own checkpoints. `inline` keeps the codec of the whole state out of its build.
+    #[inline]
     pub fn install(&mut self, snapshot: &[u8]) -> Result<(), String> {
         let (_, state) =
             encoding::decode(snapshot).map_err(|e| format!("the snapshot cannot be read: {e}"))?;
@@ -186,6 +190,7 @@ impl Shard {
         std::mem::take(&mut self.history)
     }
     /// A checksum of the replicated state. Equal on replicas that have applied the same entries.
+    #[inline]
     pub fn digest(&self) -> u64 {
         let bytes = self.snapshot();
         u64::from(crc32c::crc32c(&bytes)) << 32 | (bytes.len() as u64 & 0xffff_ffff)

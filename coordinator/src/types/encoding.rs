@@ -57,7 +57,7 @@ impl FeatureLevel {
     pub fn decode_body<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, String> {
         CURRENT.set(self);
         match self {
-            FeatureLevel(1) => bincode::deserialize(bytes).map_err(|e| e.to_string()),
+            FeatureLevel(1) => decode_level_1(bytes),
             _ if self.is_supported() => rmp_serde::from_slice(bytes).map_err(|e| e.to_string()),
             _ => Err(format!(
                 "it has feature level {self}, this version supports {} to {}: install a version \
@@ -104,6 +104,12 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(FeatureLevel, T), St
         bytes.split_first_chunk::<2>().ok_or("it is shorter than its feature level")?;
     let level = FeatureLevel(u16::from_be_bytes(*level));
     Ok((level, level.decode_body(body)?))
+}
+
+/// Decodes a body at feature level 1, without compiling the decoder of the other levels.
+pub fn decode_level_1<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    CURRENT.set(FeatureLevel::OLDEST);
+    bincode::deserialize(bytes).map_err(|e| e.to_string())
 }
 
 /// Like [`decode`], for bytes that need not all stay in memory. It cannot read level 1.

@@ -107,12 +107,17 @@ pub fn encode<T: Serialize>(level: FeatureLevel, message: &T) -> Vec<u8> {
 
 /// Decodes a message of any supported feature level.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<(FeatureLevel, T)> {
-    match bytes {
-        // A message starts with its level, big-endian, so the second byte is not 0. At level 1 it
-        // starts with the number of its variant, little-endian and below 256, so that byte is 0.
-        [_, second, ..] if *second != 0 => encoding::decode(bytes).ok(),
-        _ => Some((FeatureLevel::OLDEST, FeatureLevel::OLDEST.decode_body(bytes).ok()?)),
+    if has_level(bytes) {
+        encoding::decode(bytes).ok()
+    } else {
+        Some((FeatureLevel::OLDEST, encoding::decode_level_1(bytes).ok()?))
     }
+}
+
+/// A message starts with its level, big-endian, so the second byte is not 0. At level 1 it starts
+/// with the number of its variant, little-endian and below 256, so that byte is 0.
+pub fn has_level(bytes: &[u8]) -> bool {
+    bytes.get(1).is_some_and(|second| *second != 0)
 }
 
 /// Encodes a message that contains the status of this node. It uses feature level 1, which every

@@ -5,8 +5,8 @@
 
 use crate::{
     messages::{
-        bulk,
-        peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
+        peer::{PeerRequest, PeerResponse, encode, encode_status},
+        response,
     },
     read_budget::is_in_large_read,
     state::inner::Inner,
@@ -67,24 +67,9 @@ pub async fn exchange(
         }
         PeerError::OutcomeUnknown(_) => PeerCallError::OutcomeUnknown(format!("node {to}: {e}")),
     })?;
-    let response = match delivery {
-        Delivery::Bulk => bulk::decode(bytes),
-        _ => decode_response(&bytes),
-    };
-    response.ok_or_else(|| {
+    response::decode(bytes).ok_or_else(|| {
         PeerCallError::OutcomeUnknown(format!("this version cannot read the response of node {to}"))
     })
-}
-
-fn decode_response(bytes: &[u8]) -> Option<PeerResponse> {
-    match decode(bytes)?.1 {
-        PeerResponse::Pong(mut status) => {
-            let message = PeerResponse::Pong(status.clone());
-            read_rest(&mut status, &message, bytes);
-            Some(PeerResponse::Pong(status))
-        }
-        response => Some(response),
-    }
 }
 
 /// The connection for large reads can be idle for so long that a firewall forgets it. The first

@@ -25,7 +25,7 @@ pub const MODULES: &[(&str, &[&str], Layers)] = &[
     (
         "node",
         &["messages"],
-        &[&["offsets", "status"], &["queries"], &["peer"], &["bulk", "stored_formats"]],
+        &[&["offsets", "status"], &["queries"], &["peer"], &["response", "stored_formats"]],
     ),
     (
         "node",

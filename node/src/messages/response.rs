@@ -1,19 +1,26 @@
-//! Decodes the response to a forwarded read. It can be as large as the state budget, so its bytes
-//! are freed while it is decoded. Otherwise the node would hold it twice.
+//! Decodes responses. That of a forwarded read can be as large as the state budget, so its bytes are
+//! freed while it is decoded. Otherwise the node would hold it twice. Small responses take the same
+//! path, because each kind of reader compiles a decoder of its own for every type.
 
 use super::peer::{self, PeerResponse};
-use baton_coordinator::types::encoding::decode_from;
+use baton_coordinator::types::encoding::{decode_from, decode_level_1};
 use std::io::{self, Read};
 
 /// The size and alignment of what is freed at once: a huge page.
 const STEP: usize = 2 << 20;
 
 pub fn decode(bytes: Vec<u8>) -> Option<PeerResponse> {
-    if bytes.len() <= STEP {
-        return peer::decode(&bytes).map(|(_, response)| response);
+    if peer::has_level(&bytes) {
+        return decode_from(Draining::new(bytes));
     }
-    // A cluster serves no reads at feature level 1.
-    decode_from(Draining::new(bytes))
+    match decode_level_1(&bytes).ok()? {
+        PeerResponse::Pong(mut status) => {
+            let message = PeerResponse::Pong(status.clone());
+            peer::read_rest(&mut status, &message, &bytes);
+            Some(PeerResponse::Pong(status))
+        }
+        response => Some(response),
+    }
 }
 
 /// Returns the pages that have been read to the system.
