@@ -118,10 +118,14 @@ pub enum Fault {
     CutOffBriefly,
 }
 
-impl Fault {
-    pub const ALL: [Fault; 5] =
-        [Fault::Frozen, Fault::Killed, Fault::Blocked, Fault::Forked, Fault::Stopped];
-    pub const CUTS: [Fault; 2] = [Fault::CutOff, Fault::CutOffBriefly];
+/// What the checks of a fleet have found.
+pub struct Findings {
+    pub violations: Vec<String>,
+    /// Why the test is not valid.
+    pub incomplete: Vec<String>,
+    pub grants: u64,
+    pub commits: u64,
+    pub writes: u64,
 }
 
 /// Two workers of each kind, and what has happened to them.
@@ -132,7 +136,6 @@ pub struct Fleet {
     started: usize,
     pub kinds: Vec<Kind>,
     warm: Option<WarmGroup>,
-    pub faults: BTreeMap<Fault, usize>,
 }
 
 impl Fleet {
@@ -157,8 +160,7 @@ impl Fleet {
     }
 
     fn start_workers(cluster: ProcessCluster, kinds: Vec<Kind>, warm: Option<WarmGroup>) -> Fleet {
-        let (names, faults) = Default::default();
-        let mut fleet = Fleet { cluster, names, started: 0, kinds, warm, faults };
+        let mut fleet = Fleet { cluster, names: BTreeMap::new(), started: 0, kinds, warm };
         for kind in fleet.kinds.clone() {
             (0..Fleet::SLOTS).for_each(|slot| fleet.start_worker(kind, slot));
         }
@@ -212,7 +214,6 @@ impl Fleet {
                 Fault::Forked => self.cluster.signal_worker(&name, libc::SIGHUP),
                 Fault::Stopped => self.cluster.stop_worker(&name),
             }
-            *self.faults.entry(*fault).or_default() += 1;
         }
         let is_short = faults.iter().all(|(.., fault)| *fault == Fault::Stopped);
         std::thread::sleep(if is_short { SHORT } else { LONG });
@@ -247,8 +248,8 @@ impl Fleet {
         self.warm.iter_mut().for_each(|warm| warm.observe(&self.cluster));
     }
 
-    /// Stops everything and returns what was wrong.
-    pub fn check(mut self) -> Vec<String> {
+    /// Stops everything, and runs the checks.
+    pub fn check(mut self) -> Findings {
         self.cluster.wait_until_assigned(PATIENCE, "every partition has an owner");
         self.cluster.assert_nodes_alive();
         self.observe();
@@ -258,39 +259,41 @@ impl Fleet {
         let (logs, offsets) = (self.cluster.worker_logs(), self.cluster.committed_offsets());
         let report = process_run::check_run_with_takeovers(&logs, &offsets, &takeovers);
         let sink: Sink = self.cluster.sink();
-        let mut wrong: Vec<String> = report.violations.iter().map(ToString::to_string).collect();
-        wrong.extend(sink.violations);
+        let violations = report.violations.iter().map(ToString::to_string);
+        let mut found = Findings {
+            violations: violations.chain(sink.violations).collect(),
+            incomplete: Vec::new(),
+            grants: report.beliefs.len() as u64,
+            commits: report.acks.len() as u64,
+            writes: sink.writes,
+        };
         let ended = |end: BeliefEnd| report.beliefs.iter().filter(|b| b.end == end).count();
         println!(
-            "{:?}: {} grants ({} lapsed, {} ended by a kill), {} commits, {} writes, {} refused",
-            self.faults,
-            report.beliefs.len(),
+            "{} grants lapsed, {} ended by a kill, {} writes were refused",
             ended(BeliefEnd::Lapsed),
             ended(BeliefEnd::Killed),
-            report.acks.len(),
-            sink.writes,
             sink.refused
         );
         if let Some(warm) = &self.warm {
-            wrong.extend(warm.check(&report.beliefs));
+            warm.check(&report.beliefs, &mut found);
             println!(
                 "{} prepared states were outdated, {} grants outlasted a takeover",
                 sink.outdated_reads, report.excused
             );
             if sink.outdated_reads == 0 {
-                wrong.push("the test is not valid: no owner wrote during a preparation".into());
+                found.incomplete.push("no owner wrote during a preparation".into());
             }
         }
         for kind in &self.kinds {
             let grants = report.beliefs.iter().filter(|b| b.member.starts_with(kind.name()));
             if grants.count() < Fleet::SLOTS {
-                wrong.push(format!("{kind:?} had too few grants for a valid test"));
+                found.incomplete.push(format!("{kind:?} had too few grants"));
             }
         }
-        if wrong.is_empty() {
+        if found.violations.is_empty() && found.incomplete.is_empty() {
             self.cluster.delete_files();
         }
-        wrong
+        found
     }
 }
 

@@ -1,7 +1,12 @@
 //! A group with warm hand-over, standbys, quick takeover and a maximum of partitions for each member.
 //! Each worker reaches the nodes through a relay of its own.
 
-use crate::{GROUP, ProcessCluster, http::boottime_ns, languages::SESSION, relay::Relay};
+use crate::{
+    GROUP, ProcessCluster,
+    http::boottime_ns,
+    languages::{Findings, SESSION},
+    relay::Relay,
+};
 use baton_checkers::{belief::Belief, takeovers::Takeover};
 use serde_json::{Value, json};
 use std::{
@@ -121,28 +126,27 @@ impl WarmGroup {
         self.takeovers.iter().map(takeover).collect()
     }
 
-    /// Returns what was wrong. A member that still uses partitions is taken over only after a fault
-    /// of its own connections.
-    pub fn check(&self, beliefs: &[Belief]) -> Vec<String> {
+    /// A member that still uses partitions is taken over only after a fault of its own connections.
+    pub fn check(&self, beliefs: &[Belief], found: &mut Findings) {
         println!("seen: {:?}", self.seen);
-        let mut wrong = self.violations.clone();
+        found.violations.extend_from_slice(&self.violations);
         for Takeover { member, at, .. } in self.takeovers() {
             let worked = beliefs.iter().any(|b| b.member == member && (b.from..b.to).contains(&at));
             let mut faults = self.disconnections.iter();
             if worked && !faults.any(|(m, from, to)| *m == member && (*from..*to).contains(&at)) {
-                wrong.push(format!("{member} was taken over at {at} without a fault of its own"));
+                let what = format!("{member} was taken over at {at} without a fault of its own");
+                found.violations.push(what);
             }
         }
         for what in ["prepared", "standbys"] {
             if self.seen.get(what).is_none_or(|count| *count == 0) {
-                wrong.push(format!("the test is not valid: it saw no {what:?}"));
+                found.incomplete.push(format!("the test saw no {what:?}"));
             }
         }
         // A single one may coincide with a fault of the leader, or of most workers.
         if self.takeovers.is_empty() && self.disconnections.len() >= 20 {
-            wrong.push("the test is not valid: nobody was taken over".into());
+            found.incomplete.push("nobody was taken over".into());
         }
-        wrong
     }
 }
 

@@ -1,5 +1,5 @@
 //! Members in Python and TypeScript that are frozen, killed, blocked, forked and stopped. Takes half
-//! a minute; `cargo xtask soak members` runs the same for an hour.
+//! a minute; `cargo xtask soak members` draws such faults at random.
 
 use baton_process_tests::{
     GROUP, ProcessCluster,
@@ -21,11 +21,12 @@ fn workers_in_python_and_typescript_lose_no_update() {
     fleet.round(&[all(Fault::Frozen), second(Fault::Forked, Fault::Killed)].concat());
     fleet.round(&[all(Fault::Blocked), second(Fault::Killed, Fault::Stopped)].concat());
     fleet.round(&all(Fault::Stopped));
-    let wrong = fleet.check();
+    let found = fleet.check();
+    let wrong = [found.violations, found.incomplete].concat();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Shows that `members --warm` can fail.
+/// Shows that `nemesis --workers warm` can fail.
 #[test]
 fn a_worker_that_does_not_catch_up_loses_an_update() {
     let mut cluster = ProcessCluster::start("stale", 4, Duration::from_secs(30));

@@ -1,33 +1,55 @@
 //! One cluster under a series of faults. The number of an episode determines all its faults.
 
-use anyhow::{Context, Result, ensure};
+use crate::faults::{Effect, FAULTS, Row};
+use anyhow::Result;
 use baton_checkers::process_run;
 use baton_client::clock;
 use baton_process_tests::{
     Host, ProcessCluster,
-    disk::{SlowSyncs, SmallDisk},
+    disk::SmallDisk,
     http::call,
+    languages::Fleet,
     launcher::baton_path,
     namespaces::{HUB, Network, address},
-    slow_link,
 };
+use baton_testkit::Rng;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
+    iter,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-/// The number of faults in an episode.
-const FAULTS: usize = 24;
 const PARTITIONS: usize = 24;
 /// The size of the disk that is filled.
 const DISK_MIB: u32 = 48;
-const SESSION: Duration = Duration::from_secs(6);
+pub const SESSION: Duration = Duration::from_secs(6);
 /// The maximum age of the last acknowledged commit before a fault, in ns. Twelve members commit all
 /// the time.
 const MAX_ACK_AGE_NS: u64 = 100_000_000;
-const ROUND_TRIPS_MS: [u64; 8] = [50, 100, 200, 350, 500, 800, 1_200, 2_000];
+
+/// Who works during an episode.
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+pub enum Workers {
+    /// Twelve healthy members. A quorum is never missing for as long as a session, so none of them
+    /// may be fenced.
+    Rust,
+    /// A fleet in Python and TypeScript, which has faults of its own.
+    Languages,
+    /// A fleet in all languages, with standbys and quick takeover.
+    Warm,
+}
+
+/// What all episodes of a run have in common.
+pub struct Setup<'a> {
+    pub workers: Workers,
+    /// The number of faults in an episode, without those of single workers.
+    pub turns: usize,
+    pub net: Option<&'a Network>,
+    /// The server that the cluster upgrades from.
+    pub old: Option<&'a Path>,
+}
 
 /// The result of an episode.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -54,311 +76,286 @@ pub struct EpisodeResult {
     pub incomplete: Vec<String>,
 }
 
-/// A linear congruential generator. The faults of an episode depend on its sequence.
-struct Lcg(u64);
-impl Lcg {
-    fn below(&mut self, n: u64) -> u64 {
-        self.0 =
-            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % n
-    }
-}
-
-fn pause(ms: u64) {
+pub fn pause(ms: u64) {
     std::thread::sleep(Duration::from_millis(ms));
 }
 
+enum Processes {
+    Healthy(ProcessCluster),
+    Fleet(Fleet),
+}
+
 /// One cluster with its workers.
-struct Episode<'a> {
-    cluster: ProcessCluster,
-    random: Lcg,
-    net: Option<&'a Network>,
-    /// The node with a small disk.
-    disk: Option<(usize, SmallDisk)>,
-    slow_syncs: bool,
+pub struct Episode<'a> {
+    processes: Processes,
+    workers: Workers,
+    pub random: Rng,
+    pub net: Option<&'a Network>,
+    /// The small disk of one node.
+    pub disk: Option<SmallDisk>,
+    /// The leader at the start of this turn.
+    leader: usize,
     result: EpisodeResult,
     leader_kills: Vec<u64>,
     other_kills: Vec<u64>,
 }
 
-/// Runs one cluster with workers and a number of faults. A quorum is never missing for as long as a
-/// session, so no member may be fenced.
-pub fn run_episode(
-    number: u64,
-    net: Option<&Network>,
-    old: Option<&Path>,
-) -> Result<EpisodeResult> {
-    let mut e = Episode::start(number, net, old);
+pub fn run_episode(number: u64, setup: &Setup) -> Result<EpisodeResult> {
+    let mut episode = Episode::start(number, setup);
     let (mut fault_times, mut returned) = (Vec::new(), 1);
-    for turn in 0..FAULTS {
-        let delay = 300 + e.random.below(900);
-        pause(delay);
-        let leader = e.cluster.leader();
+    for turn in 0..setup.turns {
+        pause(episode.random.range(300, 1_200));
+        episode.leader = episode.cluster().leader();
         fault_times.push(clock::now());
-        let other = (leader + e.random.below(2) as usize) % 3 + 1;
-        let node = if e.random.below(10) < 6 { leader } else { other };
-        let name = match (old, turn) {
-            (Some(_), 0..3) => e.upgrade(turn + 1),
+        let follower = (episode.leader + episode.random.below(2) as usize) % 3 + 1;
+        let node = if episode.random.pct(60) { episode.leader } else { follower };
+        match (setup.old, turn) {
+            (Some(_), 0..3) => episode.replace_server(turn + 1, baton_path(), "upgrade"),
             // Until the upgrade is finished, a node can return to the old version.
             (Some(old), 3) => {
                 returned = node;
-                e.take_back(node, old)
+                episode.replace_server(node, old.into(), "upgrade taken back");
             }
-            (Some(_), 4) => e.upgrade(returned),
-            (Some(_), 5) => e.finish_upgrade(),
-            _ => {
-                let kind = 1 + e.random.below(22);
-                e.run_fault(kind, node, node == leader, leader)?
-            }
-        };
-        *e.result.faults.entry(name.into()).or_default() += 1;
-        e.wait_ready();
+            (Some(_), 4) => episode.replace_server(returned, baton_path(), "upgrade"),
+            (Some(_), 5) => episode.finish_upgrade(),
+            _ => episode.run_fault(node)?,
+        }
+        for node in 1..=3 {
+            episode.cluster().wait_ready(node);
+        }
         // The time without commits after a kill ends here at the latest.
         pause(300);
     }
-    e.cluster.wait_until_assigned(SESSION * 3, "every partition has an owner");
-    e.cluster.assert_nodes_alive();
-    e.cluster.stop_workers();
-    e.check(&fault_times);
-    if e.result.violations.is_empty()
-        && e.result.fenced.is_empty()
-        && e.result.incomplete.is_empty()
-    {
-        e.cluster.delete_files()
-    }
-    Ok(e.result)
+    Ok(episode.finish(&fault_times))
 }
 
 impl<'a> Episode<'a> {
-    fn start(number: u64, net: Option<&'a Network>, old: Option<&Path>) -> Episode<'a> {
-        let mut hosts: Vec<Host> = (1..=3)
-            .map(|n| Host {
-                ip: net.map_or("127.0.0.1".into(), |_| address(n)),
-                prefix: net.map(|t| t.exec(n)).unwrap_or_default(),
-                baton: old.map_or_else(baton_path, Path::to_path_buf),
-                ..Host::loopback()
-            })
-            .collect();
-        let mut result = EpisodeResult { number, ..EpisodeResult::default() };
-        // A wall clock that is 30 days ahead must not matter (`safety.md` 16, 18).
-        if let (Some(lib), true) = (faketime(), number.is_multiple_of(3)) {
-            hosts[2].env = vec![
-                ("LD_PRELOAD".into(), lib.display().to_string()),
-                ("FAKETIME".into(), "+30d".into()),
-                ("FAKETIME_DONT_FAKE_MONOTONIC".into(), "1".into()),
-            ];
-            result.faults.insert("wall clock 30 days ahead".into(), 1);
-        }
-        // One node has its data on a separate file system that is small enough to be filled.
-        let mut disk = None;
-        if number.is_multiple_of(2) {
-            let n = 1 + (number / 2 % 3) as usize;
-            let dir =
-                std::env::temp_dir().join(format!("baton-nemesis-disk-{}", std::process::id()));
-            disk = SmallDisk::mount(&dir, DISK_MIB).map(|d| (n, d));
-            if disk.is_some() {
-                hosts[n - 1].data = Some(dir.join("node"));
-            }
-        }
+    fn start(number: u64, setup: &Setup<'a>) -> Episode<'a> {
         let name = format!("nemesis-{number}");
-        let here = net.map_or("127.0.0.1".to_string(), |_| address(HUB));
-        let mut cluster = ProcessCluster::start_on(&name, PARTITIONS, SESSION, hosts, &here);
-        for i in 0..3 {
-            let args = ["--members", "4", "--turn-ms", "50", "--commit-every-ms", "50"];
-            cluster.worker(&format!("w{i}"), &args);
-        }
-        cluster.wait_until_assigned(Duration::from_secs(30), "12 members have joined");
+        let mut result = EpisodeResult { number, ..EpisodeResult::default() };
+        let (processes, disk) = match setup.workers {
+            Workers::Rust => start_healthy(&name, setup, &mut result),
+            Workers::Languages => (Processes::Fleet(Fleet::start(&name)), None),
+            Workers::Warm => (Processes::Fleet(Fleet::start_warm(&name)), None),
+        };
         Episode {
-            cluster,
-            random: Lcg(number.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
-            net,
+            processes,
+            workers: setup.workers,
+            random: Rng(number),
+            net: setup.net,
             disk,
-            slow_syncs: SlowSyncs::possible(),
+            leader: 0,
             result,
             leader_kills: Vec::new(),
             other_kills: Vec::new(),
         }
     }
 
-    fn wait_ready(&self) {
-        (1..=3).for_each(|n| self.cluster.wait_ready(n));
+    pub fn cluster(&mut self) -> &mut ProcessCluster {
+        match &mut self.processes {
+            Processes::Healthy(cluster) => cluster,
+            Processes::Fleet(fleet) => &mut fleet.cluster,
+        }
     }
 
-    fn upgrade(&mut self, n: usize) -> &'static str {
-        self.cluster.stop_node(n);
-        self.cluster.hosts[n - 1].baton = baton_path();
-        self.cluster.start_node(n);
-        "upgrade"
+    pub fn fleet(&mut self) -> Option<&mut Fleet> {
+        match &mut self.processes {
+            Processes::Healthy(_) => None,
+            Processes::Fleet(fleet) => Some(fleet),
+        }
     }
 
-    fn take_back(&mut self, n: usize, old: &Path) -> &'static str {
-        self.cluster.stop_node(n);
-        self.cluster.hosts[n - 1].baton = old.to_path_buf();
-        self.cluster.start_node(n);
-        "upgrade taken back"
+    fn count(&mut self, fault: &str) {
+        *self.result.faults.entry(fault.into()).or_default() += 1;
+    }
+
+    /// Draws a fault of a single worker, or any other fault.
+    fn draw(&mut self, is_of_worker: bool) -> &'static Row {
+        let is_wanted = |row: &&Row| matches!(row.effect, Effect::Worker(_)) == is_of_worker;
+        let rows = FAULTS.iter().filter(is_wanted).filter(|row| (row.is_possible)(self));
+        let lots = rows.flat_map(|row| iter::repeat_n(row, row.weight(self.workers) as usize));
+        let lots: Vec<&'static Row> = lots.collect();
+        self.random.pick(&lots).expect("some faults are always possible")
+    }
+
+    fn run_fault(&mut self, node: usize) -> Result<()> {
+        let row = self.draw(false);
+        match row.effect {
+            Effect::Node(inject) => {
+                let role = if node == self.leader { "leader" } else { "follower" };
+                self.count(&format!("{role}: {}", row.name));
+                inject(self, node)
+            }
+            Effect::Cluster(inject) => {
+                self.count(row.name);
+                inject(self)
+            }
+            Effect::Worker(_) => unreachable!("only `let_fault_last` draws these"),
+        }
+    }
+
+    /// Waits for a random time in this range of ms. A fleet has a round of its own faults instead.
+    pub fn let_fault_last(&mut self, shortest: u64, longest: u64) {
+        let Some(kinds) = self.fleet().map(|fleet| fleet.kinds.clone()) else {
+            return pause(self.random.range(shortest, longest));
+        };
+        // Nobody is taken over while most workers have a fault.
+        let percent = if self.workers == Workers::Warm { 35 } else { 60 };
+        let mut faults = Vec::new();
+        for kind in kinds {
+            for slot in 0..Fleet::SLOTS {
+                let row = self.draw(true);
+                if let Effect::Worker(fault) = row.effect
+                    && kind.can_have(fault)
+                    && self.random.pct(percent)
+                {
+                    self.count(row.name);
+                    faults.push((kind, slot, fault));
+                }
+            }
+        }
+        self.fleet().expect("it was there above").round(&faults);
+    }
+
+    /// Returns the time before the kill.
+    pub fn kill_node(&mut self, node: usize) -> u64 {
+        self.result.kills += 1;
+        self.result.leader_kills += u64::from(node == self.leader);
+        self.cluster().kill_node(node)
+    }
+
+    /// Reports the time without commits after this kill.
+    pub fn measure_gap(&mut self, node: usize, killed_at: u64) {
+        let kills =
+            if node == self.leader { &mut self.leader_kills } else { &mut self.other_kills };
+        kills.push(killed_at);
+    }
+
+    fn replace_server(&mut self, node: usize, server: PathBuf, step: &str) {
+        self.count(step);
+        let cluster = self.cluster();
+        cluster.stop_node(node);
+        cluster.hosts[node - 1].baton = server;
+        cluster.start_node(node);
     }
 
     /// The cluster uses the formats of the new version from now on.
-    fn finish_upgrade(&mut self) -> &'static str {
-        let limit = Duration::from_secs(5);
-        let finish = || call(&self.cluster.http[0], "POST", "/v1/upgrade/finish", "", limit);
+    fn finish_upgrade(&mut self) {
+        self.count("new formats");
+        let address = &self.cluster().http[0];
+        let finish = || call(address, "POST", "/v1/upgrade/finish", "", Duration::from_secs(5));
         // A node reports its version to the others once a second.
         let finished = (0..60).any(|_| {
             pause(500);
             matches!(finish(), Ok((200, ..)))
         });
         assert!(finished, "the upgrade is not finished: {:?}", finish());
-        "new formats"
     }
 
-    /// Runs a fault that mostly affects `node` and returns its name.
-    fn run_fault(
-        &mut self,
-        kind: u64,
-        node: usize,
-        leads: bool,
-        leader: usize,
-    ) -> Result<&'static str> {
-        let w = &mut self.cluster;
-        Ok(match kind {
-            1 => {
-                for n in 1..=3 {
-                    w.stop_node(n);
-                    w.start_node(n);
-                    w.wait_ready(n);
+    /// Stops the workers, and runs the checks.
+    fn finish(mut self, fault_times: &[u64]) -> EpisodeResult {
+        match self.processes {
+            Processes::Fleet(fleet) => {
+                let findings = fleet.check();
+                let result = &mut self.result;
+                result.violations = findings.violations;
+                result.incomplete = findings.incomplete;
+                result.beliefs = findings.grants;
+                result.acknowledged = findings.commits;
+                result.writes = findings.writes;
+            }
+            Processes::Healthy(mut cluster) => {
+                cluster.wait_until_assigned(SESSION * 3, "every partition has an owner");
+                cluster.assert_nodes_alive();
+                cluster.stop_workers();
+                let result = &mut self.result;
+                let acks = check_healthy(&cluster, result);
+                let gaps = |kills: &[u64]| {
+                    kills.iter().map(|at| longest_gap_ms(&acks, *at, fault_times)).collect()
+                };
+                result.gaps_leader_ms = gaps(&self.leader_kills);
+                result.gaps_other_ms = gaps(&self.other_kills);
+                let findings = [&result.violations, &result.fenced, &result.incomplete];
+                if findings.iter().all(|found| found.is_empty()) {
+                    cluster.delete_files();
                 }
-                "rolling restart"
             }
-            2 => {
-                for n in 1..=3 {
-                    w.kill_node(n);
-                }
-                self.result.kills += 3;
-                self.result.leader_kills += 1;
-                (1..=3).for_each(|n| w.start_node(n));
-                "all nodes killed"
-            }
-            3 | 4 => {
-                w.signal_node(node, libc::SIGSTOP);
-                pause(700 + self.random.below(2_300));
-                w.signal_node(node, libc::SIGCONT);
-                if leads { "leader paused past its lease" } else { "follower paused" }
-            }
-            5..=7 if self.net.is_some() => self.disconnect(node, leads, kind == 7)?,
-            8 if self.slow_syncs => {
-                let delay = Duration::from_millis(20 + self.random.below(300));
-                let syncs = SlowSyncs::start(w.pid(node), delay).context("slow disk")?;
-                pause(1_000 + self.random.below(2_000));
-                drop(syncs);
-                if leads { "slow disk of the leader" } else { "slow disk of a follower" }
-            }
-            9 if self.disk.is_some() => {
-                let (n, disk) = self.disk.as_ref().context("no small disk")?;
-                disk.fill()?;
-                pause(700 + self.random.below(1_500));
-                disk.free()?;
-                if *n == leader { "full disk of the leader" } else { "full disk of a follower" }
-            }
-            19 | 20 if self.net.is_some() && slow_link::possible() => {
-                self.slow_link(node, leads)?
-            }
-            21 | 22 => self.crash_loop(node, leads),
-            _ => {
-                let at = w.kill_node(node);
-                self.result.kills += 1;
-                self.result.leader_kills += u64::from(leads);
-                if leads {
-                    self.leader_kills.push(at)
-                } else {
-                    self.other_kills.push(at)
-                }
-                pause(self.random.below(1_500));
-                w.start_node(node);
-                if leads { "leader killed" } else { "follower killed" }
-            }
+        }
+        self.result
+    }
+}
+
+/// Some episodes give a node a wrong clock, or a disk that is small enough to be filled.
+fn start_healthy(
+    name: &str,
+    setup: &Setup,
+    result: &mut EpisodeResult,
+) -> (Processes, Option<SmallDisk>) {
+    let Setup { net, old, .. } = *setup;
+    let number = result.number;
+    let mut hosts: Vec<Host> = (1..=3)
+        .map(|n| Host {
+            ip: net.map_or("127.0.0.1".into(), |_| address(n)),
+            prefix: net.map(|t| t.exec(n)).unwrap_or_default(),
+            baton: old.map_or_else(baton_path, Path::to_path_buf),
+            ..Host::loopback()
         })
+        .collect();
+    // A wall clock that is 30 days ahead must not matter (`safety.md` 16, 18).
+    if let (Some(lib), true) = (faketime(), number.is_multiple_of(3)) {
+        hosts[2].env = vec![
+            ("LD_PRELOAD".into(), lib.display().to_string()),
+            ("FAKETIME".into(), "+30d".into()),
+            ("FAKETIME_DONT_FAKE_MONOTONIC".into(), "1".into()),
+        ];
+        result.faults.insert("wall clock 30 days ahead".into(), 1);
     }
-
-    /// Delays a node's traffic with the other nodes, but not with the workers.
-    fn slow_link(&mut self, node: usize, leads: bool) -> Result<&'static str> {
-        let net = self.net.context("no network namespaces")?;
-        let round_trip = ROUND_TRIPS_MS[self.random.below(ROUND_TRIPS_MS.len() as u64) as usize];
-        let length = SESSION + Duration::from_millis(self.random.below(4_000));
-        println!("slow link of node {node}: round trips of {round_trip} ms for {length:.1?}");
-        let packets = slow_link::delay(net, node, Duration::from_millis(round_trip), length)?;
-        ensure!(packets > 0, "the slow link has delayed no packet");
-        Ok(if leads { "slow link of the leader" } else { "slow link of a follower" })
-    }
-
-    /// Kills a node repeatedly, sometimes before it is ready.
-    fn crash_loop(&mut self, node: usize, leads: bool) -> &'static str {
-        self.result.leader_kills += u64::from(leads);
-        for _ in 0..3 + self.random.below(3) {
-            self.cluster.assert_nodes_alive();
-            self.cluster.kill_node(node);
-            self.result.kills += 1;
-            pause(self.random.below(1_000));
-            self.cluster.start_node(node);
-            pause(100 + self.random.below(4_000));
-        }
-        if leads { "crash loop of the leader" } else { "crash loop of a follower" }
-    }
-
-    /// Disconnects a node from the other nodes, but not from the workers.
-    fn disconnect(&mut self, node: usize, leads: bool, one_way: bool) -> Result<&'static str> {
-        let net = self.net.context("no network namespaces")?;
-        let others = || (1..=3).filter(|n| *n != node);
-        for n in others() {
-            net.disconnect(node, n)?;
-            if !one_way {
-                net.disconnect(n, node)?;
-            }
-        }
-        pause(700 + self.random.below(2_300));
-        for n in others() {
-            net.reconnect(node, n)?;
-            if !one_way {
-                net.reconnect(n, node)?;
-            }
-        }
-        Ok(match (one_way, leads) {
-            (true, _) => "node disconnected in one direction",
-            (false, true) => "leader disconnected from the nodes",
-            (false, false) => "follower disconnected from the nodes",
-        })
-    }
-
-    /// Runs the checks and stores the results.
-    fn check(&mut self, fault_times: &[u64]) {
-        let report =
-            process_run::check_run(&self.cluster.worker_logs(), &self.cluster.committed_offsets());
-        let (sink, e) = (self.cluster.sink(), &mut self.result);
-        e.violations.extend(report.violations.iter().map(ToString::to_string));
-        e.violations.extend(sink.violations);
-        e.fenced.extend(report.fenced);
-        e.ordered = report.linearizability.calls as u64;
-        let undecided = report.linearizability.undecided.iter();
-        e.incomplete.extend(undecided.map(|o| format!("linearizability not decided: {o}")));
-        let acks = report.acks;
-        // The window of a kill is 4 s, or shorter if another fault follows. Times that start with
-        // the next fault belong to that one.
-        let longest_gap = |at: &u64| {
-            let next = fault_times.iter().filter(|t| *t > at).min().copied();
-            let end = next.unwrap_or(u64::MAX).min(at + 4_000_000_000);
-            let gaps = acks
-                .windows(2)
-                .filter(|p| p[1] > *at && p[0] + MAX_ACK_AGE_NS < end)
-                .map(|p| p[1] - p[0].max(*at));
-            gaps.max().unwrap_or(0) / 1_000_000
-        };
-        e.gaps_leader_ms = self.leader_kills.iter().map(longest_gap).collect();
-        e.gaps_other_ms = self.other_kills.iter().map(longest_gap).collect();
-        (e.beliefs, e.acknowledged, e.writes) =
-            (report.beliefs.len() as u64, acks.len() as u64, sink.writes);
-        if report.beliefs.len() < PARTITIONS || report.committed < PARTITIONS / 2 {
-            e.incomplete.push("too few grants and commits for a valid test".into());
+    let mut disk = None;
+    if number.is_multiple_of(2) {
+        let n = 1 + (number / 2 % 3) as usize;
+        let dir = std::env::temp_dir().join(format!("baton-nemesis-disk-{}", std::process::id()));
+        disk = SmallDisk::mount(&dir, DISK_MIB);
+        if disk.is_some() {
+            hosts[n - 1].data = Some(dir.join("node"));
         }
     }
+    let here = net.map_or("127.0.0.1".to_string(), |_| address(HUB));
+    let mut cluster = ProcessCluster::start_on(name, PARTITIONS, SESSION, hosts, &here);
+    for i in 0..3 {
+        let args = ["--members", "4", "--turn-ms", "50", "--commit-every-ms", "50"];
+        cluster.worker(&format!("w{i}"), &args);
+    }
+    cluster.wait_until_assigned(Duration::from_secs(30), "12 members have joined");
+    (Processes::Healthy(cluster), disk)
+}
+
+/// Stores what the checkers find. Returns the times of the acknowledged commits.
+fn check_healthy(cluster: &ProcessCluster, result: &mut EpisodeResult) -> Vec<u64> {
+    let report = process_run::check_run(&cluster.worker_logs(), &cluster.committed_offsets());
+    let sink = cluster.sink();
+    result.violations.extend(report.violations.iter().map(ToString::to_string));
+    result.violations.extend(sink.violations);
+    result.fenced.extend(report.fenced);
+    result.ordered = report.linearizability.calls as u64;
+    let undecided = report.linearizability.undecided.iter();
+    result.incomplete.extend(undecided.map(|o| format!("linearizability not decided: {o}")));
+    result.beliefs = report.beliefs.len() as u64;
+    result.acknowledged = report.acks.len() as u64;
+    result.writes = sink.writes;
+    if report.beliefs.len() < PARTITIONS || report.committed < PARTITIONS / 2 {
+        result.incomplete.push("too few grants and commits for a valid test".into());
+    }
+    report.acks
+}
+
+/// The longest time without an acknowledged commit in the 4 s after a kill. Times that start with
+/// the next fault belong to that fault.
+fn longest_gap_ms(acks: &[u64], killed_at: u64, fault_times: &[u64]) -> u64 {
+    let next = fault_times.iter().copied().filter(|at| *at > killed_at).min();
+    let end = next.unwrap_or(u64::MAX).min(killed_at + 4_000_000_000);
+    let pairs =
+        acks.array_windows().filter(|[from, to]| *to > killed_at && from + MAX_ACK_AGE_NS < end);
+    pairs.map(|[from, to]| to - from.max(&killed_at)).max().unwrap_or(0) / 1_000_000
 }
 
 /// The library that shifts the wall clock of a process, if it is installed.

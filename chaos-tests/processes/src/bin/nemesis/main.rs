@@ -1,19 +1,21 @@
-//! The nemesis: real nodes under kills, crash loops, pauses, restarts, partitions, slow links, slow
-//! and full disks and wrong clocks.
+//! The nemesis: real nodes and workers under the faults in `faults.rs`.
 //!
 //! Each episode starts a new cluster and ends with the checks of the process tests. An optional state
 //! file contains one line for each episode, so that a run can be interrupted and continued.
 
 mod episode;
+mod faults;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use baton_checkers::{InvariantViolation, names, summary::Summary};
 use baton_process_tests::{
+    languages,
     namespaces::{HUB, Network},
     slow_link,
     transfers::check_transfers,
 };
-use episode::{EpisodeResult, run_episode};
+use clap::Parser;
+use episode::{EpisodeResult, Setup, Workers, run_episode};
 use std::{
     collections::BTreeMap,
     fs::OpenOptions,
@@ -23,59 +25,61 @@ use std::{
     process::{Command, ExitCode},
 };
 
-const USAGE: &str = "\
-usage: nemesis [--kills N] [--state FILE] [--first EPISODE] [--old BATON] [--plain]
-
-  --kills N      run until nodes have been killed this many times [100]
-  --state FILE   keep the results in this file, and continue after those that it contains
-  --first N      the number of the first episode [1, or after the last one in the state file]
-  --old BATON    an older server binary; each episode starts with it and upgrades node by node.
-                 Leadership transfers to and from it are checked first
-  --plain        loopback only: no namespaces, so no partitions or slow links";
 /// Set for the process that runs inside the namespaces.
 const TAG: &str = "BATON_NEMESIS_TAG";
 
+/// Runs real nodes and workers under random faults.
+#[derive(Parser)]
+struct Options {
+    /// Who works
+    #[arg(long, value_enum, default_value = "rust")]
+    workers: Workers,
+    /// Start new episodes until nodes have been killed this many times
+    #[arg(long, default_value_t = 100)]
+    kills: u64,
+    /// The number of faults in an episode
+    #[arg(long, default_value_t = 24)]
+    turns: usize,
+    /// Keep the results in this file, and continue after those that it contains
+    #[arg(long, value_name = "FILE")]
+    state: Option<PathBuf>,
+    /// The number of the first episode [default: 1, or after the last one in the state file]
+    #[arg(long, value_name = "EPISODE")]
+    first: Option<u64>,
+    /// An older server binary. Each episode starts with it and upgrades node by node. Leadership
+    /// transfers to and from it are checked first
+    #[arg(long, value_name = "BATON", conflicts_with = "workers")]
+    old: Option<PathBuf>,
+    /// Use only loopback: no namespaces, so no partitions or slow links
+    #[arg(long)]
+    plain: bool,
+}
+
 fn main() -> Result<ExitCode> {
-    let (mut kills, mut state, mut first, mut old, mut plain) = (100u64, None, None, None, false);
-    let argv: Vec<String> = std::env::args().collect();
-    let mut args = argv.iter().skip(1).cloned();
-    while let Some(a) = args.next() {
-        if a == "--plain" {
-            plain = true;
-            continue;
-        }
-        if a == "--help" {
-            println!("{USAGE}");
-            return Ok(ExitCode::SUCCESS);
-        }
-        let v = args.next().with_context(|| format!("{a} needs a value\n{USAGE}"))?;
-        match a.as_str() {
-            "--kills" => kills = v.parse()?,
-            "--state" => state = Some(PathBuf::from(v)),
-            "--first" => first = Some(v.parse()?),
-            "--old" => old = Some(PathBuf::from(v)),
-            _ => bail!("unknown option {a}\n{USAGE}"),
-        }
-    }
+    let Options { workers, kills, turns, state, first, old, plain } = Options::parse();
     let tag = std::env::var(TAG).ok();
     if let (Some(old), None) = (&old, &tag) {
         check_transfers(old);
     }
-    if tag.is_none() && !plain && Network::possible() {
-        return run_in_namespace(&argv);
-    }
-    if tag.is_none() && !plain {
-        println!("no permission for network namespaces, so no partitions or slow links");
+    if workers != Workers::Rust {
+        let missing = languages::missing();
+        ensure!(missing.is_none(), "the workers need {}", missing.unwrap_or_default());
+    } else if tag.is_none() && !plain {
+        if Network::possible() {
+            return run_in_namespace();
+        }
+        skip("no permission for network namespaces, so no partitions or slow links")?;
     } else if !plain && !slow_link::possible() {
-        println!("no TUN devices, so no slow links");
+        skip("no TUN devices, so no slow links")?;
     }
     let net = tag.as_deref().map(Network::existing);
+    let setup = Setup { workers, turns, net: net.as_deref(), old: old.as_deref() };
     let mut done = state.as_deref().map(read).transpose()?.unwrap_or_default();
     let resumed = done.len();
     let mut number =
         first.unwrap_or_else(|| done.iter().map(|e| e.number).max().map_or(1, |n| n + 1));
     while done.iter().map(|e| e.kills).sum::<u64>() < kills {
-        let e = run_episode(number, net.as_deref(), old.as_deref())?;
+        let e = run_episode(number, &setup)?;
         if let Some(state) = &state {
             append(state, &e).with_context(|| state.display().to_string())?;
         }
@@ -99,13 +103,17 @@ fn main() -> Result<ExitCode> {
     Ok(summary.verdict().exit_code().into())
 }
 
+fn skip(what: &str) -> Result<()> {
+    baton_testkit::skip(what).map_err(anyhow::Error::msg)
+}
+
 /// Runs this program again in the hub of a separate network, and removes the network afterwards.
-fn run_in_namespace(argv: &[String]) -> Result<ExitCode> {
+fn run_in_namespace() -> Result<ExitCode> {
     let tag = format!("bn{}", std::process::id());
     let net = Network::create(&tag)?;
     let exec = net.exec(HUB);
     let mut c = Command::new(&exec[0]);
-    c.args(&exec[1..]).arg(std::env::current_exe()?).args(&argv[1..]).env(TAG, &tag);
+    c.args(&exec[1..]).arg(std::env::current_exe()?).args(std::env::args().skip(1)).env(TAG, &tag);
     // SAFETY: prctl is async-signal-safe.
     unsafe {
         c.pre_exec(|| {
@@ -166,8 +174,11 @@ fn print_figures(done: &[EpisodeResult]) {
         sum(|e| e.writes)
     );
     println!("faults: {faults:?}");
-    println!("after kills of the leader: {}", spread(|e| &e.gaps_leader_ms));
-    println!("after kills of other nodes: {}", spread(|e| &e.gaps_other_ms));
+    // Only healthy workers commit often enough to measure these.
+    if done.iter().any(|e| e.gaps_leader_ms.len() + e.gaps_other_ms.len() > 0) {
+        println!("after kills of the leader: {}", spread(|e| &e.gaps_leader_ms));
+        println!("after kills of other nodes: {}", spread(|e| &e.gaps_other_ms));
+    }
 }
 
 fn summarize(done: &[EpisodeResult]) -> Summary {
@@ -178,11 +189,11 @@ fn summarize(done: &[EpisodeResult]) -> Summary {
         summary.commits += episode.acknowledged;
         let locate = |text: &str| format!("episode {}: {text}", episode.number);
         for text in &episode.violations {
-            // Only the sink's own findings do not start with the name of an invariant.
+            // The findings of the sink and of a warm group do not start with an invariant's name.
             let named = text
                 .split_once(": ")
                 .and_then(|(name, rest)| Some((names::find(name)?.name, rest)));
-            let (invariant, details) = named.unwrap_or(("sink", text));
+            let (invariant, details) = named.unwrap_or(("workers", text));
             summary.violations.push(InvariantViolation { invariant, details: locate(details) });
         }
         for member in &episode.fenced {
