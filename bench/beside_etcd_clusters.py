@@ -3,6 +3,7 @@
 import asyncio
 import random
 import secrets
+import signal
 import ssl
 import subprocess
 from abc import ABC, abstractmethod
@@ -13,7 +14,8 @@ from tempfile import TemporaryDirectory
 from time import monotonic
 from typing import Any
 
-from testkit import reserve_ports
+from launcher import Launcher
+from testkit import WITH_PARENT, reserve_ports
 
 from beside_etcd_commits import KeyWriter, OffsetWriter, Writer
 from beside_etcd_wire import (
@@ -25,7 +27,7 @@ from beside_etcd_wire import (
     decode_message,
     encode_message,
 )
-from processes import Process
+from processes import cpu_seconds
 
 NODES = 3
 SESSIONS = 1_000
@@ -45,10 +47,10 @@ class Cluster[C: Connection](ABC):
     def __init__(self, binary: Path) -> None:
         self.binary = binary
         self.ports, self.peer_ports = reserve_ports(NODES), reserve_ports(NODES)
-        self.nodes: dict[int, Process] = {}
+        self.nodes: dict[int, Launcher] = {}
         # The sessions that own exactly their share of the partitions or keys, and since when.
         self.owners: dict[int, float] = {}
-        self.renewals = self._writes = self._starts = 0
+        self.renewals = self._writes = 0
 
     @abstractmethod
     def build_arguments(self, node: int, data: Path) -> list[str]:
@@ -89,19 +91,17 @@ class Cluster[C: Connection](ABC):
                     self.kill_node(node)
 
     def start_node(self, node: int) -> None:
-        self._starts += 1
-        command = [self.binary, *self.build_arguments(node, self._folder / f"data-{node}")]
-        # As a variable, because earlier releases lack the option.
-        settings = {"BATON_NEW_CLUSTER_WAIT_MS": 0}
-        self.nodes[node] = Process(command, self._folder / f"process-{self._starts}", settings)
+        launcher = self.nodes[node] = Launcher(str(self.binary), self._folder / f"{node}.log")
+        launcher.prefix = WITH_PARENT
+        launcher.launch(self.build_arguments(node, self._folder / f"data-{node}"))
 
     def kill_node(self, node: int) -> None:
-        self.nodes.pop(node).kill()
+        self.nodes.pop(node).end(signal.SIGKILL)
 
     def check_nodes(self) -> None:
         for node in self.nodes.values():
-            if node.process.poll() is not None:
-                raise RuntimeError(f"a node has exited:\n{node.log}")
+            if node.has_exited():
+                raise RuntimeError(f"a node has exited:\n{node.log.read_text()}")
 
     async def retry_request[T](self, port: int, request: Callable[[C], Awaitable[T]]) -> T:
         while True:
@@ -117,13 +117,13 @@ class Cluster[C: Connection](ABC):
             await self.retry_request(port, self.write)
 
     def cpu_seconds(self) -> float:
-        return float(sum(node.cpu_seconds() for node in self.nodes.values()))
+        return sum(cpu_seconds(node.pid) for node in self.nodes.values())
 
     def memory_mib(self, field: str) -> float:
         """A field of smaps_rollup, summed over the nodes."""
         kib = 0
         for node in self.nodes.values():
-            words = Path(f"/proc/{node.process.pid}/smaps_rollup").read_text().split()
+            words = Path(f"/proc/{node.pid}/smaps_rollup").read_text().split()
             kib += int(words[words.index(f"{field}:") + 1])
         return kib / 1024
 

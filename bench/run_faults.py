@@ -25,10 +25,11 @@ from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "clients" / "scenarios"))
 
+from relay import Relay
 from testkit import WITH_PARENT, wait_until
 
 from processes import Process
-from run_faults_lab import Lab, Link, list_children, read_ticks, send
+from run_faults_lab import Lab, hide_leader, list_children, read_ticks, send
 
 SHAPES = {
     "program": "exec ../tick",
@@ -57,14 +58,15 @@ class Case:
     """A runs the command and suffers a fault, while B waits."""
 
     def __init__(self, lab: Lab, wrap: Callable[[str], list[str]], address: str) -> None:
-        self.link = lab.enter_context(Link(address))
+        self.link = lab.enter_context(Relay([address]))
+        self.link.rewrite = hide_leader
         self.a = lab.start(wrap(self.link.address))
         self.a.wait_for("tick")
         self.handles = lab.open_tree(self.a.process.pid)
         self.b = lab.start(wrap(address))
 
     def inject(self, fault: str) -> None:
-        self.began, self.link.is_cut = time.monotonic(), fault == "server unreachable"
+        self.began, self.link.is_silent = time.monotonic(), fault == "server unreachable"
         if fault == FROZEN:
             send(self.handles, signal.SIGSTOP)
         elif fault in KEEPER_FAULTS:
@@ -195,7 +197,7 @@ def find_leader(lab: Lab) -> int | None:
             urllib.request.urlopen(f"http://{node}/readyz", timeout=5).close()
         with urllib.request.urlopen(f"http://{node}/v1/groups/g", timeout=5) as response:
             leader = response.headers.get("x-baton-leader", node)
-        for pid in list_children(lab.server.process.pid):
+        for pid in list_children(lab.server.pid):
             if leader in Path(f"/proc/{pid}/cmdline").read_text().split("\0"):
                 return pid
     return None

@@ -1,19 +1,14 @@
-"""The processes and the network of run_faults.py."""
+"""The processes of run_faults.py."""
 
 import itertools
 import os
-import select
 import signal
-import socket
-import socketserver
 import subprocess
-import time
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from network import Listener
 from testkit import baton_path, reserve_ports, wait_until
 
 from cluster import Server
@@ -107,23 +102,6 @@ def read_ticks(process: Process) -> list[float]:
     return [float(words[0]) for words in process.events("tick")]
 
 
-class Link(Listener):
-    """A TCP relay. Once it is cut, it passes nothing and closes nothing, like a lost network."""
-
-    def __init__(self, target: str) -> None:
-        self.target, self.is_cut = ("127.0.0.1", int(target.rpartition(":")[2])), False
-        super().__init__(Relay)  # type: ignore[no-untyped-call]
-
-
-class Relay(socketserver.BaseRequestHandler):
-    server: Link
-
-    def handle(self) -> None:
-        with socket.create_connection(self.server.target) as upstream:
-            other = {upstream: self.request, self.request: upstream}
-            while data := (source := select.select(other, [], [])[0][0]).recv(65_536):
-                if self.server.is_cut:
-                    time.sleep(60)
-                    return
-                # The leader's address would lead the worker around the relay.
-                other[source].sendall(data.replace(b"x-baton-leader:", b"x-baton-hidden:"))
+def hide_leader(data: bytes) -> bytes:
+    """The leader's address would lead the worker around a relay."""
+    return data.replace(b"x-baton-leader:", b"x-baton-hidden:")

@@ -4,12 +4,9 @@ import json
 import os
 import shutil
 import signal
-import ssl
 import subprocess
 import sys
 import tempfile
-import urllib.error
-import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,6 +15,7 @@ from typing import Any, ClassVar
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "clients" / "scenarios"))
 
+import launcher  # noqa: E402
 import testkit  # noqa: E402
 
 BATON = str(testkit.baton_path())
@@ -26,6 +24,7 @@ PROGRAMS = testkit.baton_path().parent
 PATIENCE = 240.0
 GATEWAY_PORTS = 101
 accepts, reserve_port, reserve_ports = testkit.accepts, testkit.reserve_port, testkit.reserve_ports
+clean_environment = launcher.clean_environment
 
 
 class Skipped(Exception):
@@ -55,24 +54,14 @@ def deadline(name: str, seconds: int) -> Iterator[None]:
         signal.alarm(0)
 
 
-def clean_environment() -> dict[str, str]:
-    """The environment without settings of Baton that the developer has."""
-    return {name: value for name, value in os.environ.items() if not name.startswith("BATON_")}
-
-
-class Node:
+class Node(launcher.Launcher):
     """One node. Its process can end and start again with other options."""
 
     def __init__(self, number: int, data: Path, options: dict[str, str]) -> None:
+        super().__init__(BATON, data.with_suffix(".log"))
         self.number = number
         self.data = data
         self.options = options
-        self.binary = BATON
-        self.environment: dict[str, str] = {}
-        # A program that starts the node, with its arguments.
-        self.prefix: list[str] = []
-        self.log = data.with_suffix(".log")
-        self.process: subprocess.Popen[bytes] | None = None
 
     @property
     def http(self) -> str:
@@ -82,36 +71,13 @@ class Node:
         """Starts the process. An option without a value is a switch."""
         settings = {"node-id": str(self.number), "data": str(self.data), **self.options}
         words = [f"--{name}={value}" if value else f"--{name}" for name, value in settings.items()]
-        with self.log.open("ab") as log:
-            # As a variable, because earlier releases lack the option.
-            no_wait = {"BATON_NEW_CLUSTER_WAIT_MS": "0"}
-            environment = clean_environment() | no_wait | self.environment
-            command = [*self.prefix, self.binary, "serve", *words]
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
-
-    def end(self, how: signal.Signals = signal.SIGTERM) -> None:
-        if self.process is not None:
-            self.process.send_signal(how)
-            self.process.wait(30)
-            self.process = None
+        self.launch(["serve", *words])
 
     def call(self, path: str, method: str = "GET", body: object = None, timeout: int = 5) -> str:
         """What the node answers, also with an error. Nothing if it does not answer."""
         ca = self.options.get("tls-ca")
-        context = ssl.create_default_context(cafile=ca) if ca else None
-        request = urllib.request.Request(
-            f"http{'s' if ca else ''}://{self.http}{path}",
-            method=method,
-            data=None if body is None else json.dumps(body).encode(),
-            headers={"content-type": "application/json"},
-        )
-        try:
-            with urllib.request.urlopen(request, timeout=timeout, context=context) as response:
-                return str(response.read(), "utf-8")
-        except urllib.error.HTTPError as error:
-            return str(error.read(), "utf-8")
-        except OSError:
-            return ""
+        url = f"http{'s' if ca else ''}://{self.http}{path}"
+        return launcher.send(url, method, body, timeout, ca)[1]
 
     def is_ready(self) -> bool:
         return self.call("/readyz") == "ready\n"

@@ -1,6 +1,6 @@
 """Nodes of this version exit beside a node of 0.8, and leave the data as it is.
 
-`cargo xtask soak upgrade` runs this script, with the old server in `OLD_BATON`.
+`cargo xtask soak old-peer` runs this script, with the old server in `OLD_BATON`.
 """
 
 import json

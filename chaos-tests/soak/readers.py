@@ -169,7 +169,7 @@ def small_case(folder: Path, baton: str) -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--baton", default=BATON, help="the server's binary")
-    parser.add_argument("--small", action="store_true", help="run only the case of `verify`")
+    parser.add_argument("--small", action="store_true", help="run only the case that CI runs")
     parser.add_argument("--state", action="append", choices=STATES, help="default: all")
     parser.add_argument("word", nargs="?", default="", help="only reads with this in their name")
     arguments = parser.parse_args()

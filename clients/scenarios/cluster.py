@@ -4,11 +4,11 @@ import json
 import os
 import re
 import subprocess
-import urllib.request
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from launcher import Launcher, send
 from testkit import WITH_PARENT, baton_path, wait_until
 
 READY = re.compile(r"^ready http=(\S+)(?: kafka=(\S+))?\n", re.M)
@@ -20,13 +20,14 @@ def skip(what):
 
     if os.environ.get("BATON_NO_SKIPS"):
         pytest.fail(what)
-    pytest.skip(what)
+    # `cargo xtask` looks for this word.
+    pytest.skip(f"SKIPPED: {what}")
 
 
 def needed(variable, what):
-    """The value of a variable that `cargo xtask languages` sets."""
+    """The value of a variable that `cargo xtask test clients` sets."""
     return os.environ.get(variable) or skip(
-        f"{what} is not tested: set {variable}, or run `cargo xtask languages`"
+        f"{what} is not tested: set {variable}, or run `cargo xtask test clients`"
     )
 
 
@@ -48,24 +49,24 @@ def server_binary():
     return str(baton_path())
 
 
-class Server:
+class Server(Launcher):
     """`baton dev`. `address` is that of its first node, `addresses` those of all, by host name."""
 
     def __init__(self, folder, nodes=1, options=(), port=0):
         self.folder = Path(folder)
-        log = self.folder / "dev.log"
-        command = [server_binary(), "dev", "--nodes", str(nodes), "--data", self.folder / "data"]
-        command += ["--http-port", str(port), *options]
-        with log.open("w") as output:
-            self.process = subprocess.Popen([*WITH_PARENT, *command], stdout=output, stderr=output)
+        super().__init__(server_binary(), self.folder / "dev.log")
+        self.prefix = WITH_PARENT
+        self.log.unlink(missing_ok=True)
+        where = ["--data", str(self.folder / "data"), "--http-port", str(port)]
+        self.launch(["dev", "--nodes", str(nodes), *where, *options])
         try:
-            wait_until(lambda: READY.search(log.read_text()) or self.process.poll() is not None)
-            assert self.process.poll() is None, "`baton dev` has exited"
+            wait_until(lambda: READY.search(self.log.read_text()) or self.has_exited())
+            assert not self.has_exited(), "`baton dev` has exited"
         except BaseException:
-            self.__exit__()
-            print(log.read_text())
+            self.end()
+            print(self.log.read_text())
             raise
-        http, self.kafka = READY.search(log.read_text()).groups()
+        http, self.kafka = READY.search(self.log.read_text()).groups()
         self.nodes = http.split(",")
         self.address = self.nodes[0]
         self.port = int(self.address.rpartition(":")[2])
@@ -75,22 +76,11 @@ class Server:
         return self
 
     def __exit__(self, *_):
-        self.process.terminate()
-        try:
-            self.process.wait(30)
-        finally:
-            self.process.kill()
+        self.end()
 
     def call(self, method, path, body=None):
-        content = None if body is None else json.dumps(body).encode()
-        headers = {"content-type": "application/json"}
-        request = urllib.request.Request(f"http://{self.address}{path}", content, headers)
-        request.method = method
-        try:
-            with urllib.request.urlopen(request, timeout=5) as response:
-                return json.loads(response.read() or b"true")
-        except OSError:
-            return None
+        status, text = send(f"http://{self.address}{path}", method, body)
+        return json.loads(text or "true") if 200 <= status < 300 else None
 
     def get(self, path: str) -> Any:
         """Retries until the read succeeds, because a busy node refuses reads."""

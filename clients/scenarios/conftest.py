@@ -19,6 +19,11 @@ from processes import Process
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def pytest_addoption(parser):
+    what = "only Python's scenarios, and those with the mark `quick`"
+    parser.addoption("--quick", action="store_true", help=what)
+
+
 def pytest_configure(config):
     # The processes of pytest-xdist inherit the variable.
     if not os.environ.get("BATON_INSTALLED"):
@@ -39,7 +44,16 @@ def packages_of(test):
     return packages
 
 
+def is_quick(test):
+    is_asyncio = "library" in test.fixturenames and test.callspec.params["library"] == "asyncio"
+    is_python = packages_of(test) <= {"python", "python-types"} and not is_asyncio
+    return is_python or test.get_closest_marker("quick") is not None
+
+
 def pytest_collection_modifyitems(config, items):
+    if config.getoption("quick"):
+        config.hook.pytest_deselected(items=[test for test in items if not is_quick(test)])
+        items[:] = filter(is_quick, items)
     if IS_SOAK and config.getoption("timeout") is None:
         for test in items:
             test.add_marker(pytest.mark.timeout(900))

@@ -1,19 +1,13 @@
 """What can go wrong between a library and its cluster: nodes, load balancers and host names."""
 
-import http.client
-import http.server
-import itertools
 import json
-import select
-import socket
-import socketserver
 import subprocess
-import threading
 import time
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 
 from cluster import skip
-from ingress import CLUSTER
+from ingress import CLUSTER, Forward, Ingress
+from relay import Relay
 from testkit import WITH_PARENT, reserve_port
 
 NAME = "baton.test"
@@ -24,105 +18,46 @@ PROBLEMS = {
 }
 
 
-class Listener(socketserver.ThreadingTCPServer):
-    daemon_threads = allow_reuse_address = True
-
-    def __init__(self, handler, host="127.0.0.1", port=0):
-        super().__init__((host, port), handler)
-        self.port = self.server_address[1]
-        self.address = f"{host}:{self.port}"
-        threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
-
-    def __exit__(self, *_):
-        self.shutdown()
-        self.server_close()
-
-    def handle_error(self, *_):
-        """Clients close connections at any time."""
-
-
-class Responder(http.server.BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-
-    def read_body(self):
-        return self.rfile.read(int(self.headers.get("content-length", 0)))
-
-    def respond(self, status, body, headers=()):
-        self.send_response(status)
-        for name, value in [*headers, ("content-length", len(body))]:
-            self.send_header(name, value)
-        self.send_header("content-type", "application/json")
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *_):
-        pass
-
-
-class Node(Listener):
+class Node(Ingress):
     """Stands for one node. `fault` is "silent", "down" or one of PROBLEMS."""
 
     def __init__(self, upstream, host, port):
-        self.upstream, self.fault, self.leader = upstream, None, ""
+        self.fault, self.leader = None, ""
         # The cluster that its problem documents name.
         self.cluster = None
-        self.asked_at, self.accepted = [0], 0
-        super().__init__(NodeHandler, host, port)
+        self.asked_at = [0]
+        super().__init__(upstream, handler=NodeHandler, host=host, port=port)
+        self.keeps_connections = True
 
 
-class NodeHandler(Responder):
-    def forward(self):
-        node, body = self.server, self.read_body()
+class NodeHandler(Forward):
+    def forward(self, body):
         if self.path != "/healthz":
-            node.asked_at.append(time.monotonic())
-        if not (fault := node.fault):
-            upstream = http.client.HTTPConnection(node.upstream, timeout=30)
-            upstream.request(self.command, self.path, body, {"content-type": "application/json"})
-            response = upstream.getresponse()
-            body = response.read()
-            upstream.close()
-        fault, leader = fault or node.fault, ("x-baton-leader", node.leader)
+            self.server.asked_at.append(time.monotonic())
+        if fault := self.server.fault:
+            self.fail(fault)
+        else:
+            super().forward(body)
+
+    def pass_on(self, response, content):
+        if fault := self.server.fault:
+            self.fail(fault)
+        else:
+            super().pass_on(response, content, [("x-baton-leader", self.server.leader)])
+
+    def fail(self, fault):
+        node = self.server
         if fault in PROBLEMS:
             status, code = PROBLEMS[fault]
             problem = dict.fromkeys(["type", "title", "detail", "action"], fault)
             problem |= {"status": status, "code": code, "retriable": status == 503}
-            headers = [leader] * (status == 401) + [(CLUSTER, node.cluster)] * bool(node.cluster)
+            headers = [("x-baton-leader", node.leader)] * (status == 401)
+            headers += [(CLUSTER, node.cluster)] * bool(node.cluster)
             self.respond(status, json.dumps(problem).encode(), headers)
-        elif fault:
+        else:
             self.close_connection = True
             if fault == "silent":
                 self.rfile.read()
-        else:
-            self.respond(response.status, body, [leader, (CLUSTER, response.getheader(CLUSTER))])
-            node.accepted += response.status == 200
-
-    do_GET = do_PUT = do_POST = do_DELETE = forward
-
-
-class Balancer(Listener):
-    """Passes each connection to the next node that `is_ready`."""
-
-    def __init__(self, addresses, is_ready=bool):
-        self.turns, self.connections = filter(is_ready, itertools.cycle(addresses)), []
-        super().__init__(Relay)
-
-    def redirect(self, *addresses: str) -> None:
-        self.turns = itertools.cycle(addresses)
-        self.cut()
-
-    def cut(self):
-        for connection in self.connections:
-            with suppress(OSError):
-                connection.shutdown(socket.SHUT_RDWR)
-
-
-class Relay(socketserver.BaseRequestHandler):
-    def handle(self):
-        self.server.connections.append(self.request)
-        with socket.create_connection(tuple(next(self.server.turns).split(":"))) as node:
-            other = {node: self.request, self.request: node}
-            while data := (source := select.select(other, [], [])[0][0]).recv(65_536):
-                other[source].sendall(data)
 
 
 def own_hosts(folder, *addresses):
@@ -149,7 +84,7 @@ def two_nodes(server, topology, folder):
         if topology == "name":
             yield nodes, {"BATON_SERVERS": f"{NAME}:{port}", **own_hosts(folder, *hosts)}
         elif topology == "balancer":
-            balancer = Balancer(addresses, lambda a: nodes[addresses.index(a)].fault != "silent")
+            balancer = Relay(addresses, lambda a: nodes[addresses.index(a)].fault != "silent")
             yield nodes, {"BATON_SERVERS": stack.enter_context(balancer).address}
         else:
             yield nodes, {"BATON_SERVERS": ",".join(addresses)}

@@ -8,8 +8,9 @@ import pytest
 
 from cluster import Server, server_binary
 from ingress import Ingress
-from network import Balancer, Node
+from network import Node
 from processes import Process
+from relay import Relay
 from testkit import reserve_port, wait_until
 
 
@@ -108,7 +109,7 @@ def test_a_worker_stops_when_its_cluster_is_replaced(
 ) -> None:
     for cluster in (server, other):
         cluster.declare(name, 1)
-    with Balancer([own.address]) as a, Balancer([own.address]) as b:
+    with Relay([own.address]) as a, Relay([own.address]) as b:
         servers = f"{a.address},{b.address},localhost:{reserve_port()}"
         process = worker("monthly", BATON_SERVERS=servers)
         process.wait_for("start")
@@ -132,7 +133,7 @@ def test_a_stray_node_behind_a_balancer_stops_no_worker(
     server: Server, own: Node, other: Server, worker: Callable[..., Process], name: str
 ) -> None:
     server.declare(name, 1)
-    with Balancer([own.address]) as balancer:
+    with Relay([own.address]) as balancer:
         process = worker("monthly", BATON_SERVERS=balancer.address)
         process.wait_for("start")
         # Its own cluster responds only with 503, and only on every fourth connection.
@@ -152,7 +153,7 @@ def test_baton_run_kills_its_command_when_the_cluster_is_replaced(
     server.set_session(name, 60_000)
     server.set_keys(name, ["acme"])
     script = "trap '' TERM; echo start $$; exec sleep 600"
-    with Balancer([own.address]) as balancer:
+    with Relay([own.address]) as balancer:
         command = [server_binary(), "run", "--keys", name, "--", "sh", "-c", script]
         settings = {"BATON_SERVERS": balancer.address, "BATON_CLUSTER": cluster_id(server)}
         process = Process(command, tmp_path / "run", settings)

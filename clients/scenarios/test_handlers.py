@@ -14,6 +14,7 @@ from processes import Process
 from testkit import wait_until
 
 
+@pytest.mark.quick
 def test_workers_share_the_partitions_and_hand_them_over(server, worker, name):
     server.declare(name, 6)
     first = worker("loop")
@@ -201,6 +202,7 @@ def test_more_handlers_fail_at_once_than_one_heartbeat_can_give_up(server, worke
 
 
 @for_soak
+@pytest.mark.alone
 def test_cpu_time_grows_in_proportion_to_the_partitions(server, worker, library, name):
     def cost(partitions):
         topic = f"{name}-{partitions}"

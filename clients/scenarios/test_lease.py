@@ -14,6 +14,7 @@ from processes import Process
 from testkit import wait_until
 
 
+@pytest.mark.quick
 def test_the_lease_is_renewed_while_the_runtime_is_occupied(server, worker, name):
     server.declare(name, 1)
     server.set_session(name, 9_000)
@@ -30,6 +31,7 @@ def test_the_lease_is_renewed_while_the_runtime_is_occupied(server, worker, name
 
 
 @for_soak
+@pytest.mark.alone
 def test_computing_handlers_starve_neither_each_other_nor_the_lease(server, worker, name):
     server.declare(name, 200)
     server.set_session(name, 15_000)

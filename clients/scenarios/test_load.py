@@ -10,7 +10,7 @@ from libraries import for_soak
 from processes import Process
 from testkit import wait_until
 
-pytestmark = for_soak
+pytestmark = [for_soak, pytest.mark.alone]
 PARTITIONS = 4
 
 

@@ -16,8 +16,8 @@ import pytest
 from cluster import Server
 from counter_service import Counters, Service, post, printed_by, wait_for_count
 from libraries import COUNTERS, for_soak
-from network import Balancer
 from processes import Process
+from relay import Relay
 from testkit import accepts, reserve_port, reserve_ports, wait_until
 
 KEYS = ["acme", "bolt"]
@@ -77,7 +77,7 @@ def keep_routing(deployments: list[Deployment], until: float) -> None:
             deployment.check_routing()
 
 
-def check_database_failure(deployments: list[Deployment], proxy: Balancer, postgres: str) -> None:
+def check_database_failure(deployments: list[Deployment], proxy: Relay, postgres: str) -> None:
     def measure_stall(deployment: Deployment) -> tuple[str, float]:
         deployment.check_stored_count(2)
         return deployment.package, round(time.monotonic() - began, 1)
@@ -97,7 +97,7 @@ def test_services_with_long_sessions_outlast_an_outage(
     server: Server, counter_tables: Any, start: Callable[..., Process]
 ) -> None:
     postgres = f"{counter_tables.info.host}:{counter_tables.info.port}"
-    with Balancer([postgres]) as proxy:
+    with Relay([postgres]) as proxy:
         url = counter_tables.url.replace(postgres, proxy.address)
         # The end of this block stops the nodes.
         with server:

@@ -68,6 +68,7 @@ def rust(_):
         for f in (python, node, go, java, rust)
     ],
 )
+@pytest.mark.quick
 def test_public_names_are_as_listed(installed, extract):
     found, file = list(extract(installed(extract.__name__))), LISTS / f"{extract.__name__}.txt"
     if os.environ.get("BLESS"):

@@ -232,6 +232,7 @@ def test_a_forked_child_can_be_terminated(program):
 
 
 @for_soak
+@pytest.mark.alone
 def test_the_lease_is_renewed_among_200_threads_that_compute(server, program, name):
     server.declare(name, 200)
     server.set_session(name, 15_000)

@@ -12,8 +12,9 @@ import pytest
 from cluster import SecureServer, Server, server_binary
 from ingress import Ingress
 from libraries import IS_SOAK, for_soak, run
-from network import NAME, Balancer, fail_current, own_hosts, two_nodes
+from network import NAME, fail_current, own_hosts, two_nodes
 from processes import Process
+from relay import Relay
 from testkit import wait_until
 
 GATEWAY_PAGES = [
@@ -120,7 +121,7 @@ def test_a_dns_outage_costs_no_partition(server, worker, name, tmp_path):
     # The ingress closes each connection. The first address refuses them.
     with Ingress(server.address) as ingress:
         hosts = own_hosts(tmp_path, "127.0.0.2", "127.0.0.1")
-        process = worker("monthly", BATON_SERVERS=f"{NAME}:{ingress.server_port}", **hosts)
+        process = worker("monthly", BATON_SERVERS=f"{NAME}:{ingress.port}", **hosts)
         process.wait_for("start")
         (tmp_path / "hosts").write_text("")
         # Go reads the file again after 5 s.
@@ -151,7 +152,7 @@ def test_a_replaced_ca_costs_no_partition(worker, name, tmp_path):
 
     run(server_binary(), "certificate", "ca", cwd=tmp_path)
     run(server_binary(), "certificate", "node", "localhost", "127.0.0.1", cwd=tmp_path)
-    with SecureServer(tmp_path) as secure, Balancer([secure.address]) as balancer:
+    with SecureServer(tmp_path) as secure, Relay([secure.address]) as balancer:
         secure.declare(name, 1)
         settings = secure.settings | {"BATON_SERVERS": f"https://localhost:{balancer.port}"}
         process = worker("monthly", BATON_TOKEN_FILE=secure.files / "member.token", **settings)

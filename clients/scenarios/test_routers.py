@@ -15,8 +15,9 @@ import pytest
 from cluster import Server
 from ingress import Ingress
 from libraries import IS_SOAK, for_soak
-from network import Listener, Node, Responder, fail_current, two_nodes
+from network import Node, fail_current, two_nodes
 from processes import Process
+from relay import Listener, Responder
 from testkit import reserve_port, wait_until
 
 CLIENTS = {

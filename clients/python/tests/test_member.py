@@ -3,7 +3,6 @@
 import asyncio
 import json
 import os
-import signal
 import subprocess
 import sys
 import textwrap
@@ -16,7 +15,7 @@ from ingress import Ingress
 from testkit import WITH_PARENT, reserve_port, wait_until
 
 import baton_client as baton
-from baton_client import _clock, testing
+from baton_client import testing
 
 ALL = set(range(6))
 
@@ -36,29 +35,6 @@ def worker(server):
     for process in running:
         with process:
             process.kill()
-
-
-def test_two_members_share_the_partitions_and_the_first_one_takes_over(server):
-    working = {"a": set(), "b": set()}
-
-    def work(name):
-        def work_on(tenant):
-            working[name].add(tenant.partition)
-            while tenant.wait(0.1):
-                tenant.check()
-            working[name].discard(tenant.partition)
-
-        return work_on
-
-    settings = {"group": "share", "topic": "tenants", "servers": server.address}
-    with baton.Member(work("a"), **settings):
-        wait_until(lambda: working["a"] == ALL)
-        with baton.Member(work("b"), **settings):
-            wait_until(lambda: len(working["a"]) == len(working["b"]) == 3)
-            assert not working["a"] & working["b"]
-        wait_until(lambda: working["a"] == ALL)
-    assert working == {"a": set(), "b": set()}
-    assert server.owners("share") == {}
 
 
 def test_offsets_continue_at_the_next_owner(server):
@@ -159,30 +135,6 @@ def test_members_that_stop_while_they_join_are_not_in_the_group(server):
     assert server.call("GET", "/v1/groups/hasty")["members"] == []
 
 
-def test_a_blocked_event_loop_keeps_its_partitions(server):
-    server.shorten_sessions("blocked")
-
-    async def main():
-        cancelled = []
-
-        async def work(tenant):
-            try:
-                await asyncio.sleep(3_600)
-            finally:
-                cancelled.append(tenant.partition)
-
-        settings = {"group": "blocked", "topic": "tenants", "servers": server.address}
-        async with baton.Member(work, **settings) as member:
-            await asyncio.to_thread(wait_until, lambda: len(member.guards) == 6)
-            tokens = {guard.partition: guard.check() for guard in member.guards}
-            time.sleep(4)  # noqa: ASYNC251
-            assert {guard.partition: guard.check() for guard in member.guards} == tokens
-            assert not cancelled
-        assert set(cancelled) == ALL
-
-    asyncio.run(main())
-
-
 def test_a_member_whose_event_loop_has_stalled_gives_up(server):
     server.shorten_sessions("stalled")
 
@@ -201,26 +153,6 @@ def test_a_member_whose_event_loop_has_stalled_gives_up(server):
                     guard.check()
 
     asyncio.run(main())
-
-
-def test_sigterm_gives_the_partitions_back(server, worker):
-    code = """
-    import os, baton_client as baton
-    def work(tenant):
-        print("work\\n", end="")  # One write, because others print too.
-        while tenant.wait(1): pass
-        print("end\\n", end="")
-    baton.run(work, group=os.environ["GROUP"], topic="tenants")
-    print("left")
-    """
-    process = worker("sigterm", code)
-    started = [process.stdout.readline() for _ in ALL]
-    assert all(line.startswith(b"work") for line in started), started
-    process.send_signal(signal.SIGTERM)
-    output = process.communicate(timeout=60)[0].decode()
-    assert process.returncode == 0, output
-    assert output.count("end") == 6 and output.endswith("left\n"), output
-    assert server.owners("sigterm") == {}
 
 
 def test_a_forked_child_owns_nothing_and_the_parent_goes_on(server, worker):
@@ -243,33 +175,6 @@ def test_a_forked_child_owns_nothing_and_the_parent_goes_on(server, worker):
     assert "child lost\n" in output and "parent owns 6\n" in output, output
     # The end of the program was a leave, too.
     assert server.owners("forked") == {}
-
-
-def test_a_frozen_process_knows_that_it_has_lost(server, worker):
-    code = """
-    import os, time, baton_client as baton
-    from baton_client import _clock
-    def work(tenant):
-        if tenant.partition: return
-        while True:
-            time.sleep(0.01)
-            at = _clock.now()
-            try: tenant.check()
-            except baton.Lost: print("lost"); return
-            print("use", at)
-    baton.run(work, group=os.environ["GROUP"], topic="tenants")
-    """
-    server.shorten_sessions("frozen")
-    process = worker("frozen", code)
-    wait_until(lambda: set(server.owners("frozen")) == ALL)
-    assert process.stdout.readline().startswith(b"use")
-    process.send_signal(signal.SIGSTOP)
-    wait_until(lambda: server.owners("frozen") == {})
-    resumed = _clock.now()
-    process.send_signal(signal.SIGCONT)
-    lines = list(iter(process.stdout.readline, b"lost\n"))
-    used = [int(line.split()[1]) for line in lines if line.startswith(b"use")]
-    assert all(at < resumed for at in used), (used[-1], resumed)
 
 
 def test_a_worker_without_a_topic_or_a_server_says_so(server, caplog):

@@ -10,7 +10,7 @@ if (missing && process.env.BATON_NO_SKIPS) throw new Error(missing);
 
 /** The reason to skip tests that need a variable; false if it is set. */
 export function lacks(variable) {
-  const why = !process.env[variable] && `set ${variable}, or run \`cargo xtask languages\``;
+  const why = !process.env[variable] && `set ${variable}, or run \`cargo xtask test clients\``;
   if (why && process.env.BATON_NO_SKIPS) throw new Error(why);
   return why;
 }
