@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [lint, readme, simulations, clients, crates]
+        part: [lint, readme, clients, crates]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # .ci/run expects to be root on Debian. Some tests create namespaces and mounts.

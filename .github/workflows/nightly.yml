@@ -7,14 +7,25 @@ on:
 permissions:
   contents: read
 jobs:
-  simulations:
+  short-soak:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
+    # Some checks create namespaces and mounts.
     container:
       image: rust:1.100-bookworm
-      options: --init
+      options: --init --privileged --shm-size 2g
     steps:
       - uses: actions/checkout@v5
         with:
+          fetch-depth: 0 # the upgrade test builds the last release
           persist-credentials: false
-      - run: cargo xtask soak simulations
+      - uses: mamba-org/setup-micromamba@v2 # for .ci/languages
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: clients/go/go.mod
+          cache: false
+      - run: git config --global --add safe.directory '*'
+      - run: rustup component add clippy
+      - run: apt-get update && apt-get install -y buildah mmdebstrap rpm systemd-container
+      - run: . .ci/tools && cargo xtask soak --short
+        shell: bash

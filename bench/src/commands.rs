@@ -6,5 +6,4 @@ pub mod core;
 pub mod handover;
 pub mod kafka;
 pub mod many_topics;
-pub mod state;
 pub mod workers;

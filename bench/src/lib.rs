@@ -30,8 +30,6 @@ enum Command {
     Handover(commands::handover::Options),
     /// Workers that send what the client libraries send: joining at once, or with keys
     Workers(commands::workers::Options),
-    /// Size of state/ and CPU time under continuous commits
-    State(commands::state::Options),
     /// The same clients with a real Kafka alone and with Baton in front of it
     Kafka(commands::kafka::Options),
     /// Offset commits at a real Kafka and through Baton
@@ -47,7 +45,6 @@ pub fn main() -> Result<()> {
         Command::Core(options) => commands::core::run(options),
         Command::Handover(options) => commands::handover::run(options)?,
         Command::Workers(options) => commands::workers::run(options)?,
-        Command::State(options) => commands::state::run(options)?,
         Command::Kafka(options) => commands::kafka::run(options)?,
         Command::Commits(options) => commands::commits::run(options)?,
         Command::ManyTopics(options) => commands::many_topics::run(options)?,

@@ -13,8 +13,14 @@ pub fn cargo(args: &str) -> Result<()> {
 
 pub fn cargo_command(args: &str) -> Command {
     let mut command = Command::new(env::var("CARGO").unwrap_or_else(|_| "cargo".into()));
-    baton_testkit::without_package(&mut command).args(args.split(' '));
+    baton_testkit::without_package(&mut command).args(args.split_whitespace());
     command
+}
+
+/// The arguments that only compile what `args` would run.
+pub fn only_build(args: &str) -> String {
+    let args = args.split(" -- ").next().unwrap_or_default().trim_end_matches(" --");
+    args.replacen("run ", "build ", 1)
 }
 
 /// The optimized build with the simulator. It has its own directory, so that other builds can run

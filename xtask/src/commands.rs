@@ -1,16 +1,16 @@
 //! The command line of `cargo xtask`.
 
 use crate::{arguments::passed_on, bugs, release, soak, test, verify};
-use clap::{Arg, ArgAction, Command};
+use clap::{Arg, Command};
 
 const SIM: &str = "\
 cargo xtask sim [cluster] run --seeds A..B
        cargo xtask sim [cluster] replay SEED [--bug N] [--html FILE]
+       cargo xtask sim fresh MINUTES
        cargo xtask sim soak --hours H";
 
 pub fn all() -> Command {
     let plain = |name: &'static str, about: &'static str| Command::new(name).about(about);
-    let long = Arg::new("long").long("long").action(ArgAction::SetTrue);
     let commit = Arg::new("commit").value_name("COMMIT").required(true);
     Command::new("xtask")
         .bin_name("cargo xtask")
@@ -31,8 +31,6 @@ pub fn all() -> Command {
                 "style",
                 "Check the lengths of files and functions, and names and links in documents",
             ),
-            plain("languages", "Test the worker libraries")
-                .arg(long.help("Run the longer tests of `soak members`")),
             plain("vectors", "Record the steps that the clients in other languages replay"),
             plain("dashboard", "Check the dashboard's built files, and test it in a browser"),
             bugs::command(),
@@ -50,7 +48,7 @@ fn of_other_programs() -> [Command; 5] {
         passed_on(name).about(about).override_usage(format!("cargo xtask {name} {arguments}"))
     };
     [
-        other("chaos", "Run real nodes with kills, stops, partitions and restarts", "--kills N"),
+        other("chaos", "Run real nodes and workers under faults", "[--workers KIND] [--kills N]"),
         other("golden", "Compare with recordings of Apache Kafka", "[--dir DIR]"),
         other(
             "kafka",

@@ -1,10 +1,12 @@
-//! `cargo xtask soak packages`: installs each package in a fresh root and starts it there. It does
+//! `cargo xtask test packages`: installs each package in a fresh root and starts it there. It does
 //! not need this repository any more then: a cluster starts, and a worker gets partitions.
 
 use crate::{
     packages::{STAGE, run},
     release::{self, FOLDER, TARGETS, Target},
-    skip, unit,
+    skip,
+    test::tools::Tool,
+    unit,
 };
 use anyhow::{Context, Result, bail};
 use baton_testkit::try_eventually;
@@ -78,8 +80,7 @@ pub fn check() -> Result<()> {
     if !Path::new(FOLDER).join("SHA256SUMS").exists() {
         release::run(&release::Options::default())?;
     }
-    let is_root = Command::new("id").arg("-u").output().is_ok_and(|out| out.stdout == b"0\n");
-    if !is_root {
+    if Tool::Root.missing().is_some() {
         return skip("the packages are not installed, which only root can do");
     }
     run(Command::new("sha256sum").args(["--check", "--quiet", "SHA256SUMS"]).current_dir(FOLDER))?;

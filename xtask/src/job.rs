@@ -11,7 +11,7 @@ use std::{
     fs::{self, File},
     mem,
     path::{Path, PathBuf},
-    process::{self, Child, Command, Stdio},
+    process::{self, Child, Command, ExitStatus, Stdio},
     sync::atomic::{AtomicU32, Ordering::Relaxed},
     time::Duration,
 };
@@ -25,33 +25,40 @@ pub struct Job {
     name: String,
     marker: String,
     log: PathBuf,
+    keeps_log: bool,
 }
 
 impl Job {
     /// Starts a command and captures all its output.
     pub fn start(command: &mut Command) -> Result<Job> {
-        Job::spawn(command, false)
+        Job::spawn(command, false, None)
     }
 
     /// Starts a command whose progress on stderr the user sees.
     pub fn start_with_progress(command: &mut Command) -> Result<Job> {
-        Job::spawn(command, true)
+        Job::spawn(command, true, None)
     }
 
-    fn spawn(command: &mut Command, shows_stderr: bool) -> Result<Job> {
+    /// Starts a command whose output stays in a file.
+    pub fn start_with_log(command: &mut Command, log: PathBuf) -> Result<Job> {
+        Job::spawn(command, false, Some(log))
+    }
+
+    fn spawn(command: &mut Command, shows_stderr: bool, log: Option<PathBuf>) -> Result<Job> {
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let id = format!("{}_{}", process::id(), STARTED.fetch_add(1, Relaxed));
         let logs = target_dir().join("running");
         fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
         let (name, marker) = (command_line(command), format!("XTASK_{id}_JOB"));
-        let log = logs.join(format!("{id}.log"));
+        let keeps_log = log.is_some();
+        let log = log.unwrap_or_else(|| logs.join(format!("{id}.log")));
         let file = File::create(&log)?;
         if !shows_stderr {
             command.stderr(file.try_clone()?);
         }
         command.stdin(Stdio::null()).stdout(file).env(&marker, "1");
         let child = command.spawn().with_context(|| format!("cannot start `{name}`"))?;
-        Ok(Job { child, name, marker, log })
+        Ok(Job { child, name, marker, log, keeps_log })
     }
 
     pub fn output(&self) -> String {
@@ -60,13 +67,20 @@ impl Job {
 
     /// Returns the output. If the command fails or exceeds `limit`, the error contains the output.
     pub fn finish(mut self, limit: Duration) -> Result<String> {
-        if try_eventually("exit", limit, || self.has_exited()).is_err() {
+        let Some(status) = self.wait(limit)? else {
             bail!("`{}` timed out after {} s\n{}", self.name, limit.as_secs(), self.output());
-        }
-        cpu::count(cpu::of_process(self.child.id()));
-        let status = self.child.wait()?;
+        };
         ensure!(status.success(), "`{}` failed ({status})\n{}", self.name, self.output());
         Ok(self.output())
+    }
+
+    /// Returns None if the command exceeds `limit`.
+    pub fn wait(&mut self, limit: Duration) -> Result<Option<ExitStatus>> {
+        if try_eventually("exit", limit, || self.has_exited()).is_err() {
+            return Ok(None);
+        }
+        cpu::count(cpu::of_process(self.child.id()));
+        Ok(Some(self.child.wait()?))
     }
 
     /// Waits until a server prints `text`.
@@ -117,7 +131,9 @@ impl Drop for Job {
         killed.unwrap_or_else(|timeout| eprintln!("{timeout}"));
         let _ = self.child.kill();
         let _ = self.child.wait();
-        let _ = fs::remove_file(&self.log);
+        if !self.keeps_log {
+            let _ = fs::remove_file(&self.log);
+        }
     }
 }
 

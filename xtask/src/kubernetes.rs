@@ -1,4 +1,4 @@
-//! `cargo xtask soak kubernetes`: runs the manual's procedures on a real cluster, in temporary
+//! `cargo xtask test kubernetes`: runs the manual's procedures on a real cluster, in temporary
 //! namespaces. It uses only the cluster that you name, never a default kubeconfig. With kind:
 //!
 //! ```sh
@@ -12,21 +12,26 @@
 //! `BATON_IMAGE` and `BATON_OLD_IMAGE` name ready image archives or binaries instead.
 
 use crate::{
-    build_commit,
     packages::run,
     release::{self, FOLDER, TARGETS},
-    skip,
+    releases, skip,
     test::clients::SOAK,
 };
 use anyhow::{Context, Result};
 use std::{env, path::PathBuf, process::Command};
 
-pub fn check(old_commit: &str) -> Result<()> {
-    let Some(kubeconfig) = variable("BATON_KUBECONFIG") else {
-        return skip(
-            "Kubernetes is not tested: BATON_KUBECONFIG names no test cluster's kubeconfig",
-        );
-    };
+/// What the test needs, if it is not set up.
+pub fn missing() -> Option<String> {
+    let what = "a test cluster's kubeconfig in BATON_KUBECONFIG";
+    variable("BATON_KUBECONFIG").is_none().then(|| what.into())
+}
+
+pub fn check() -> Result<()> {
+    if let Some(what) = missing() {
+        return skip(&format!("Kubernetes is not tested, that needs {what}"));
+    }
+    let kubeconfig = env::var("BATON_KUBECONFIG")?;
+    let old_commit = releases::previous();
     let load = variable("BATON_LOAD_IMAGE").context(
         "set BATON_LOAD_IMAGE to a command that loads an image archive on the cluster's machines, \
          such as `kind load image-archive`",
@@ -37,7 +42,7 @@ pub fn check(old_commit: &str) -> Result<()> {
     };
     let old_image = match variable("BATON_OLD_IMAGE") {
         Some(ready) => ready.into(),
-        None => build_commit(old_commit, "release")?.join("release/baton"),
+        None => releases::build_server(old_commit, "release")?,
     };
     let mut script = Command::new("python3");
     script.arg(format!("{SOAK}/kube.py"));
@@ -55,8 +60,7 @@ fn release_image() -> Result<PathBuf> {
     let version = env!("CARGO_PKG_VERSION");
     let image = PathBuf::from(format!("{FOLDER}/baton-{version}-image-{}.tar", target.debian));
     if !image.exists() {
-        let arguments = release::command().get_matches_from(["release", target.triple]);
-        release::run(&release::Options::of(&arguments))?;
+        release::run(&release::Options::native(release::PROFILE))?;
     }
     Ok(image)
 }

@@ -2,13 +2,12 @@
 
 use crate::{
     bugs,
-    cargo::{BINARIES, cargo_command, simulated_command, unoptimized_command},
+    cargo::{BINARIES, cargo_command, only_build, simulated_command, unoptimized_command},
     features, job, layers,
     report::Report,
     style, test,
 };
 use anyhow::Result;
-use std::process::Command;
 
 pub fn run() -> Result<()> {
     Report::collect(|report| {
@@ -53,14 +52,10 @@ pub fn check_features() -> Result<()> {
         .chain(["build", "test", "build -p baton-xtask"])
         .map(String::from)
         .chain(bugs::test_commands());
-    features::check(commands.map(|c| plan(&c, cargo_command)).collect())?;
+    features::check(commands.map(|c| cargo_command(&only_build(&c))).collect())?;
     let unoptimized = [test::WITH_MADSIM, bugs::CLUSTER_SIM];
-    features::check(unoptimized.map(|c| plan(c, unoptimized_command)).into())?;
-    features::check([test::SIMULATED, bugs::CORE_SIM].map(|c| plan(c, simulated_command)).into())
-}
-
-/// The command that only compiles what `command` runs.
-fn plan(command: &str, cargo: fn(&str) -> Command) -> Command {
-    let command = command.split(" -- ").next().unwrap_or_default().trim_end_matches(" --");
-    cargo(&command.replacen("run ", "build ", 1))
+    features::check(unoptimized.map(|c| unoptimized_command(&only_build(c))).into())?;
+    features::check(
+        [test::SIMULATED, bugs::CORE_SIM].map(|c| simulated_command(&only_build(c))).into(),
+    )
 }

@@ -12,6 +12,7 @@ mod features;
 mod install;
 mod job;
 mod kubernetes;
+mod lanes;
 mod layers;
 mod lint;
 mod packages;
@@ -21,6 +22,8 @@ mod reference;
 mod release;
 mod releases;
 mod report;
+#[cfg(test)]
+mod runbook;
 mod soak;
 mod style;
 mod test;
@@ -28,15 +31,16 @@ mod unit;
 mod vectors;
 mod verify;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use arguments::values;
 use cargo::{
     BINARIES, cargo, cargo_command, run, run_package, simulated_command, unoptimized_command,
 };
 use std::{
     env,
-    path::PathBuf,
     process::{Command, ExitCode},
+    thread,
+    time::UNIX_EPOCH,
 };
 
 fn main() -> Result<ExitCode> {
@@ -70,9 +74,7 @@ fn run_command() -> Result<()> {
         "layers" => layers::check(),
         "features" => lint::check_features(),
         "style" => style::check(),
-        "dashboard" => test_clients(&["dashboard"], false),
-        "languages" if arguments.get_flag("long") => soak::members(),
-        "languages" => test_clients(&test::clients::LIBRARIES, false),
+        "dashboard" => test::clients::run(&["dashboard".into()], test::clients::Scope::All),
         "vectors" => vectors::write(),
         "bugs" => bugs::run(arguments),
         "sim" => simulate(&values(arguments)),
@@ -93,34 +95,6 @@ fn run_command() -> Result<()> {
     }
 }
 
-fn test_clients(suites: &[&str], soak: bool) -> Result<()> {
-    let suites: Vec<String> = suites.iter().map(|name| name.to_string()).collect();
-    report::Report::collect(|report| test::clients::run(report, &suites, soak))
-}
-
-fn upgrade_dir() -> Result<PathBuf> {
-    Ok(env::current_dir().context("no current folder")?.join("target/upgrade"))
-}
-
-/// Builds the server of an earlier commit with a Cargo profile, and returns the target directory.
-fn build_commit(commit: &str, profile: &str) -> Result<PathBuf> {
-    let root = upgrade_dir()?;
-    let (source, target) = (root.join("source"), root.join("build"));
-    let git = |args: &[&str]| -> Result<()> {
-        let status = Command::new("git").args(args).status().context("git cannot be started")?;
-        if status.success() { Ok(()) } else { bail!("git {} failed", args.join(" ")) }
-    };
-    let path = source.to_string_lossy().into_owned();
-    if !source.exists() {
-        git(&["clone", "--quiet", "--shared", "--no-checkout", ".", &path])?;
-    }
-    git(&["-C", &path, "checkout", "--quiet", "--detach", commit])?;
-    run(cargo_command(&format!("build -p baton-server --profile {profile}"))
-        .current_dir(&source)
-        .env("CARGO_TARGET_DIR", &target))?;
-    Ok(target)
-}
-
 /// Lets this version write its data directories and a backup into `chaos-tests/fixtures/`.
 fn fixture() -> Result<()> {
     cargo("build -p baton-server")?;
@@ -130,18 +104,32 @@ fn fixture() -> Result<()> {
 
 /// Upgrades a cluster from an earlier commit node by node.
 fn upgrade(commit: &str) -> Result<()> {
-    let target = build_commit(commit, "dev")?;
+    let old = releases::build_server(commit, "dev")?;
     cargo(BINARIES)?;
-    run(cargo_command("run --quiet -p baton-process-tests --bin nemesis -- --kills 10 --old")
-        .arg(target.join("debug/baton")))
+    let nemesis = "run --quiet -p baton-process-tests --bin nemesis -- --kills 10 --old";
+    run(cargo_command(nemesis).arg(old))
 }
 
 fn simulate(args: &[String]) -> Result<()> {
     match args.split_first() {
         Some((kind, rest)) if kind == "cluster" => simulate_cluster(rest),
         Some((kind, _)) if kind == "soak" => simulate_cluster(args),
+        Some((kind, rest)) if kind == "fresh" => {
+            let minutes = rest.first().and_then(|minutes| minutes.parse().ok());
+            simulate_fresh_seeds(minutes.context("`sim fresh` needs a number of minutes")?)
+        }
         _ => simulate_core(args),
     }
+}
+
+/// The first seed is the time in microseconds. A seed takes far longer than that to run, so every
+/// earlier run has stopped below it, in any checkout.
+fn simulate_fresh_seeds(minutes: u32) -> Result<()> {
+    let first = UNIX_EPOCH.elapsed()?.as_micros();
+    let (hours, jobs) = (f64::from(minutes) / 60.0, thread::available_parallelism()?);
+    let line = format!("soak --hours {hours:.3} --jobs {jobs} --first {first} --state");
+    let state = cargo::target_dir().join(format!("seeds-{first}.json")).display().to_string();
+    simulate_cluster(&Vec::from_iter(line.split(' ').map(String::from).chain([state])))
 }
 
 /// One run is quick in any build, so a replay uses what README's test command has compiled.

@@ -1,4 +1,4 @@
-//! `cargo xtask soak platforms`: the compiler accepts the server and the client for macOS, and the
+//! `cargo xtask test platforms`: the compiler accepts the server and the client for macOS, and the
 //! client for Windows. Nothing is linked or run.
 
 use crate::{

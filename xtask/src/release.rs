@@ -18,7 +18,7 @@ pub const FOLDER: &str = "target/packages";
 /// Programs that the release needs, installed by it.
 pub const TOOLS: &str = "target/tools";
 /// The profile for what is built once and runs for long.
-const PROFILE: &str = "dist";
+pub const PROFILE: &str = "dist";
 
 /// A system that the binary is built for, and what others call its processor.
 pub struct Target {
@@ -77,6 +77,34 @@ impl Default for Options {
 }
 
 impl Options {
+    /// A release only for this machine's processor.
+    pub fn native(profile: &str) -> Options {
+        let native = TARGETS.iter().filter(|target| target.is_native());
+        Options { profile: profile.into(), binaries: native.map(|t| (t, None)).collect() }
+    }
+
+    /// Names everything that is missing at once, before a build of minutes.
+    pub fn missing_tools(&self) -> Option<String> {
+        let needed = [("go", "golang"), ("python3", "python3"), ("npm", "npm"), ("mvn", "maven")];
+        let mut tools: Vec<(String, &str)> = needed.map(|(tool, from)| (tool.into(), from)).into();
+        tools.push(("jar".into(), "a JDK"));
+        tools.extend((!self.binaries.is_empty()).then(|| ("buildah".into(), "buildah")));
+        for (target, binary) in self.binaries.iter().filter(|(target, _)| !target.is_native()) {
+            tools.push((target.emulator(), "qemu-user-static"));
+            if binary.is_none() {
+                tools
+                    .push((target.linker(), "a cross compiler, for example gcc-aarch64-linux-gnu"));
+            }
+        }
+        let is_missing = |tool: &str| Command::new(tool).arg("--version").output().is_err();
+        let missing: Vec<String> = tools
+            .iter()
+            .filter(|(tool, _)| is_missing(tool))
+            .map(|(tool, package)| format!("{tool} ({package})"))
+            .collect();
+        (!missing.is_empty()).then(|| missing.join(", "))
+    }
+
     pub fn of(matches: &ArgMatches) -> Options {
         let all = Options::default();
         let given = matches.get_many("binaries");
@@ -111,7 +139,9 @@ fn binary(text: &str) -> Result<Binary, String> {
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    check_tools(options)?;
+    if let Some(missing) = options.missing_tools() {
+        bail!("install {missing}");
+    }
     let commit = commit()?;
     let _ = fs::remove_dir_all(FOLDER);
     fs::create_dir_all(FOLDER)?;
@@ -135,27 +165,6 @@ pub fn run(options: &Options) -> Result<()> {
 
 fn check_packages_contain(file: &str) -> Result<()> {
     packages::run(Command::new("python3").args(["deploy/packages/check_licenses.py", FOLDER, file]))
-}
-
-/// Names everything that is missing at once, before a build of minutes.
-fn check_tools(options: &Options) -> Result<()> {
-    let needed = [("go", "golang"), ("python3", "python3"), ("npm", "npm"), ("mvn", "maven")];
-    let mut tools: Vec<(String, &str)> = needed.map(|(tool, from)| (tool.into(), from)).into();
-    tools.push(("jar".into(), "a JDK"));
-    tools.extend((!options.binaries.is_empty()).then(|| ("buildah".into(), "buildah")));
-    for (target, binary) in options.binaries.iter().filter(|(target, _)| !target.is_native()) {
-        tools.push((target.emulator(), "qemu-user-static"));
-        if binary.is_none() {
-            tools.push((target.linker(), "a cross compiler, for example gcc-aarch64-linux-gnu"));
-        }
-    }
-    let is_missing = |tool: &str| Command::new(tool).arg("--version").output().is_err();
-    let missing: Vec<String> = tools
-        .iter()
-        .filter(|(tool, _)| is_missing(tool))
-        .map(|(tool, package)| format!("{tool} ({package})"))
-        .collect();
-    if missing.is_empty() { Ok(()) } else { bail!("install {}", missing.join(", ")) }
 }
 
 /// The commit and its date, as `baton --version` prints them.

@@ -5,13 +5,15 @@
 pub mod clients;
 mod runner;
 pub mod services;
-mod tools;
+mod stress;
+pub mod tools;
 
 use crate::{
     arguments::{VALUES, values},
     cargo::{cargo_command, simulated_command, unoptimized_command},
-    cpu,
+    cpu, install,
     job::{self, BUILD_LIMIT, Job},
+    kubernetes, platforms,
     report::Report,
 };
 use anyhow::{Context, Result, ensure};
@@ -62,7 +64,7 @@ const LONG_TESTS: [&str; 5] = [
     "crash::acknowledged_records_survive",
     "stores::idle_pages",
 ];
-/// Simulations that README's test command leaves out.
+/// Simulations that README's test command leaves to `test simulations`.
 const LONG_SIMULATIONS: [&str; 9] = [
     "balance::",
     "copies::",
@@ -81,18 +83,6 @@ const FEWER_SEEDS: [(&str, &str); 4] = [
     ("simulated kafka::", "1"),
     ("raft/simulated", "1"),
 ];
-/// The same for `soak simulations`.
-const MORE_SEEDS: [(&str, &str); 2] =
-    [("cluster::runs_break_no_invariant", "60"), ("seeds runs_break_no_invariant", "4000")];
-/// The first seed in `verify`'s optimized run, which does not repeat those of README's command.
-const FIRST_SEEDS: [(&str, &str); 4] = [
-    ("cluster::runs_break_no_invariant", "2"),
-    ("cluster::rewound_disks", "3"),
-    ("simulated kafka::", "1"),
-    ("seeds runs_break_no_invariant", "40"),
-];
-/// README's test command has already run all seeds of this simulation.
-const COMPLETE: &str = "cluster::strict_mixed_runs";
 
 pub fn command() -> Command {
     let list = |name: &'static str| Arg::new(VALUES).value_name(name).num_args(0..);
@@ -107,20 +97,30 @@ pub fn command() -> Command {
             Command::new("clients")
                 .about("Test the worker libraries, Kafka clients and the dashboard")
                 .arg(list("NAME").value_parser(clients::names()).help("Run only these suites")),
+            Command::new("stress").about("Check that `baton stress` raises no false alarm"),
+            Command::new("packages").about("Start each package of the last release in a new root"),
+            Command::new("platforms").about("Compile for macOS and Windows"),
+            Command::new("kubernetes")
+                .about("Follow the manual on the cluster in BATON_KUBECONFIG"),
         ])
 }
 
 pub fn run(matches: &ArgMatches) -> Result<()> {
-    Report::collect(|report| match matches.subcommand() {
-        None => run_default(report),
-        Some(("system", arguments)) => run_system_alone(report, &values(arguments)),
-        Some(("simulations", arguments)) => {
-            let Some(tests) = compile_simulations(report) else { return };
-            run_step(report, "simulations", &matching(tests, &values(arguments)), cores());
+    match matches.subcommand() {
+        None => Report::collect(run_default),
+        Some(("system", arguments)) => {
+            Report::collect(|report| run_system_alone(report, &values(arguments)))
         }
-        Some(("clients", arguments)) => clients::run(report, &values(arguments), false),
+        Some(("simulations", arguments)) => {
+            Report::collect(|report| run_simulations(report, &values(arguments)))
+        }
+        Some(("clients", arguments)) => clients::run(&values(arguments), clients::Scope::All),
+        Some(("stress", _)) => stress::run(),
+        Some(("packages", _)) => install::check(),
+        Some(("platforms", _)) => platforms::check(),
+        Some(("kubernetes", _)) => kubernetes::check(),
         Some((name, _)) => unreachable!("clap accepts no tier {name}"),
-    })
+    }
 }
 
 /// README's test command. It optimizes nothing that README's first command has not built.
@@ -148,27 +148,13 @@ pub fn run_default(report: &Report) {
     }
 }
 
-/// The simulations that README's command leaves out or shortens. They take longer in its build than
-/// the optimized build and run together.
-pub fn run_long_simulations(report: &Report) {
-    let Some(mut all) = compile_simulations(report) else { return };
-    all.retain(|test| !matches(test, &[COMPLETE]));
-    set_variable(report, &mut all, "BATON_FIRST", &FIRST_SEEDS);
-    run_step(report, "optimized simulations", &longest_first(all), cores());
-}
-
-/// All simulations in the optimized build, with more seeds.
-pub fn soak_simulations() -> Result<()> {
-    Report::collect(|report| {
-        let Some(mut all) = compile_simulations(report) else { return };
-        set_variable(report, &mut all, "BATON_SEEDS", &MORE_SEEDS);
-        run_step(report, "optimized simulations", &longest_first(all), cores());
-    })
-}
-
-fn longest_first(mut simulations: Vec<Test>) -> Vec<Test> {
-    simulations.sort_by_key(|test| !matches(test, &["cluster::every_fault"]));
-    simulations
+/// The simulations in the optimized build. The longest starts first.
+fn run_simulations(report: &Report, filters: &[String]) {
+    let command = simulated_command(SIMULATED);
+    let compile = || runner::compile(command, BATCH_LIMIT);
+    let Some(mut all) = report.step("compile optimized simulations", compile) else { return };
+    all.sort_by_key(|test| !matches(test, &["cluster::every_fault"]));
+    run_step(report, "optimized simulations", &matching(all, filters), cores());
 }
 
 /// Sets an environment variable for the tests that match each text.
@@ -218,10 +204,10 @@ pub fn run_exclusive(report: &Report, tests: Vec<Test>) -> Vec<Test> {
 }
 
 /// Runs tests that mostly wait. Those with whole clusters of processes have their own two slots.
-pub fn run_system(report: &Report, tests: Vec<Test>) {
+pub fn run_system(report: &Report, tests: &[Test]) {
     report.step(&format!("system tests ({})", tests.len()), || {
         let (processes, others): (Vec<_>, Vec<_>) =
-            tests.into_iter().partition(|test| matches(test, &["chaos-tests/processes/"]));
+            tests.iter().cloned().partition(|test| matches(test, &["chaos-tests/processes/"]));
         thread::scope(|scope| {
             let processes = scope.spawn(|| cpu::measure(|| runner::run(report, &processes, 2)));
             runner::run(report, &others, 3);
@@ -241,7 +227,7 @@ pub fn run_system_alone(report: &Report, filters: &[String]) {
     if filters.is_empty() {
         run_doctests(report);
     }
-    run_system(report, run_exclusive(report, tests));
+    run_system(report, &run_exclusive(report, tests));
 }
 
 /// Runs tests that keep a core busy.
@@ -264,11 +250,6 @@ fn compile_deterministic() -> Result<Vec<Test>> {
     }
     tests.retain(|test| !matches(test, &LONG_TESTS));
     Ok(tests)
-}
-
-fn compile_simulations(report: &Report) -> Option<Vec<Test>> {
-    let command = simulated_command(SIMULATED);
-    report.step("compile optimized simulations", || runner::compile(command, BATCH_LIMIT))
 }
 
 fn compile(command: &str) -> Result<Vec<Test>> {

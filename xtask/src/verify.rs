@@ -1,4 +1,4 @@
-//! `cargo xtask verify`: everything that CI runs.
+//! `cargo xtask verify`: everything that CI runs. The long tests are in `cargo xtask soak`.
 //!
 //! After README's test command comes all other work that only needs CPU time, concurrently. The
 //! tests that depend on real time come last, when no compiler runs. They mostly wait, so several
@@ -6,9 +6,12 @@
 
 use crate::{
     arguments::VALUES,
-    lint,
+    lanes, lint,
     report::Report,
-    test::{self, clients},
+    test::{
+        self,
+        clients::{self, Scope},
+    },
 };
 use anyhow::Result;
 use clap::{Arg, Command, builder::PossibleValue};
@@ -18,8 +21,7 @@ pub fn command() -> Command {
     let parts = [
         PossibleValue::new("lint").help("The same as `lint`"),
         PossibleValue::new("readme").help("The same as `test`"),
-        PossibleValue::new("simulations").help("The optimized simulations"),
-        PossibleValue::new("clients").help("The same as `test clients`"),
+        PossibleValue::new("clients").help("`test clients`, with fewer scenarios"),
         PossibleValue::new("crates").help("The same as `test system`"),
     ];
     let parts = Arg::new(VALUES).value_name("PART").num_args(0..).value_parser(parts);
@@ -41,8 +43,7 @@ pub fn run(parts: &[String]) -> Result<()> {
                     lint::run_clippy(report);
                 }
                 "readme" => test::run_default(report),
-                "simulations" => test::run_long_simulations(report),
-                "clients" => clients::run(report, &[], false),
+                "clients" => clients::prepare_and_test(report, &[], Scope::Quick),
                 "crates" => test::run_system_alone(report, &[]),
                 _ => unreachable!("clap accepts no part {part}"),
             }
@@ -54,24 +55,24 @@ fn run_all(report: &Report) {
     lint::check_sources(report);
     test::run_default(report);
 
-    let (mut system, mut suites) = (None, Vec::new());
-    thread::scope(|scope| {
-        scope.spawn(|| test::run_long_simulations(report));
-        system = test::compile_system(report);
+    let mut suites = Vec::new();
+    let system = thread::scope(|scope| {
+        let system = test::compile_system(report);
         if clients::compile_programs(report) {
-            scope.spawn(|| suites = clients::prepare(report, &[], false));
+            scope.spawn(|| suites = clients::prepare(report, &[]));
         }
         test::run_doctests(report);
         lint::run_clippy(report);
+        system
     });
 
-    let system = system.map(|tests| test::run_exclusive(report, tests));
-    thread::scope(|scope| {
-        scope.spawn(|| clients::test_kafka_clients(report, &suites, false));
-        if let Some(tests) = system {
-            test::run_system(report, tests);
-        }
-        clients::test_others(report, &suites, false);
+    let system = system.map(|tests| test::run_exclusive(report, tests)).unwrap_or_default();
+    let services = clients::start_services(report, &suites);
+    // The system tests take longest, so they start first.
+    let all: Vec<_> = [None].into_iter().chain(suites.into_iter().map(Some)).collect();
+    lanes::run(&all, clients::LANES, |suite| match suite {
+        None => test::run_system(report, &system),
+        Some(suite) => suite.test(report, &services, Scope::Quick),
     });
 }
 

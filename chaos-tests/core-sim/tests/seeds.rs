@@ -6,7 +6,7 @@ use baton_core_sim::{batch, run, work};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// `cargo xtask verify` also runs these tests in the optimized build of the simulated cluster.
+/// `cargo xtask test simulations` also runs these tests in the optimized build of the simulated cluster.
 const IS_OPTIMIZED: bool = cfg!(madsim);
 const RUNS: u64 = if IS_OPTIMIZED { 400 } else { 40 };
 const WORK_RUNS: u64 = if IS_OPTIMIZED { 140 } else { 3 };

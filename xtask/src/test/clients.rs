@@ -8,6 +8,7 @@ use crate::{
     cargo::{built, target_dir},
     dashboard,
     job::{self, Job, command, command_line},
+    lanes,
     report::Report,
     skip,
 };
@@ -15,19 +16,19 @@ use anyhow::{Result, ensure};
 use std::{
     process::Command,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
-    thread,
     time::Duration,
 };
 
 const PYTHON: &str = "clients/python";
-const TYPESCRIPT: &str = "clients/typescript";
+pub const TYPESCRIPT: &str = "clients/typescript";
 const GO: &str = "clients/go";
 const GO_WORKER: &str = "clients/scenarios/workers/go";
-const JAVA: &str = "clients/java";
-const SCENARIOS: &str = "clients/scenarios";
+pub const JAVA: &str = "clients/java";
+pub const SCENARIOS: &str = "clients/scenarios";
 const CHAOS_TESTS: &str = "chaos-tests";
 pub const SOAK: &str = "chaos-tests/soak";
 const KAFKA_CLIENTS: &str = "conformance/clients";
+const MEMBERS: &str = "conformance/clients/members";
 const CHURN: &str = "conformance/clients/churn";
 const COMPARISONS: &str = "conformance/clients/comparisons";
 
@@ -38,33 +39,67 @@ const SHORT_CHURN: &str = "churn --client librdkafka --protocol consumer --group
 /// The Rust programs that the suites start.
 pub const PROGRAMS: &str = "build --workspace --bin baton --bin baton-kafka-clients \
                             --example scenario --example counters";
-pub const LIBRARIES: [&str; 5] = ["typescript", "python", "go", "java", "scenarios"];
 
-const SUITE_LIMIT: Duration = Duration::from_secs(15 * 60);
-const SOAK_LIMIT: Duration = Duration::from_secs(3 * 60 * 60);
+const SUITE_LIMIT: Duration = Duration::from_secs(25 * 60);
+/// How many suites run side by side.
+pub const LANES: usize = 2;
 
-/// The tests of one language or product. The `bool` arguments say whether the run is a soak.
+/// How much of the scenarios and of librdkafka's tests runs.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Scope {
+    /// What `cargo xtask verify` has time for.
+    Quick,
+    All,
+}
+
+/// The tests of one language or product.
 pub struct Suite {
     name: &'static str,
     needs: &'static [Tool],
     /// Whether its tests use PostgreSQL and Kafka.
     uses_services: bool,
     /// Installs, compiles and lints. A linter's failure is recorded, and does not stop the tests.
-    prepare: fn(&Report, bool) -> Result<()>,
-    tests: fn(bool) -> Vec<Command>,
+    prepare: fn(&Report) -> Result<()>,
+    tests: fn(Scope) -> Vec<Command>,
 }
 
+/// The longest come first.
 const SUITES: &[Suite] = &[
+    Suite {
+        name: "dashboard",
+        needs: &[Tool::Node, Tool::Chromium],
+        uses_services: false,
+        prepare: prepare_dashboard,
+        tests: |_| vec![command("dashboard", "npm", "run test:browser")],
+    },
     Suite {
         name: "kafka",
         needs: &[Tool::Java, Tool::Python],
         uses_services: false,
         prepare: prepare_kafka,
         // `cargo xtask clients` runs all clients.
-        tests: |_| {
-            let churn = command(".", built("baton-kafka-clients"), SHORT_CHURN);
-            let judge = python(CHURN, "pytest --quiet");
-            vec![judge, kafka_client("secured"), kafka_client("librdkafka"), churn]
+        tests: |scope| {
+            let kafka = |args| command(".", built("baton-kafka-clients"), args);
+            let mut tests =
+                vec![python(CHURN, "pytest --quiet"), kafka("clients --client secured")];
+            tests.extend(match scope {
+                Scope::Quick => vec![kafka("clients --client librdkafka --step exactly-once")],
+                Scope::All => vec![kafka("clients --client librdkafka"), kafka(SHORT_CHURN)],
+            });
+            tests
+        },
+    },
+    Suite {
+        name: "scenarios",
+        needs: &[Tool::Python],
+        uses_services: true,
+        prepare: prepare_scenarios,
+        tests: |scope| {
+            // The scenarios mostly wait.
+            let mut pytest = python(SCENARIOS, "pytest --quiet -ra --numprocesses 5");
+            pytest.args((scope == Scope::Quick).then_some("--quick"));
+            pytest.env("BATON_INSTALLED", target_dir().join("scenarios"));
+            vec![pytest]
         },
     },
     Suite {
@@ -72,7 +107,7 @@ const SUITES: &[Suite] = &[
         needs: &[Tool::Node],
         uses_services: true,
         prepare: prepare_typescript,
-        tests: |soak| vec![command(TYPESCRIPT, "npm", if soak { "run soak" } else { "test" })],
+        tests: |_| vec![command(TYPESCRIPT, "npm", "test")],
     },
     Suite {
         name: "python",
@@ -98,36 +133,16 @@ const SUITES: &[Suite] = &[
         needs: &[Tool::Java],
         uses_services: false,
         // Compiles with all warnings as errors, and builds the Javadoc.
-        prepare: |_, _| job::run(&mut command(JAVA, "mvn", "-B -q verify -DskipTests")).map(drop),
+        prepare: |_| job::run(&mut command(JAVA, "mvn", "-B -q verify -DskipTests")).map(drop),
         tests: |_| vec![command(JAVA, "mvn", "-B -q surefire:test -DfailIfNoTests")],
-    },
-    Suite {
-        name: "dashboard",
-        needs: &[Tool::Node, Tool::Chromium],
-        uses_services: false,
-        prepare: prepare_dashboard,
-        tests: |_| vec![command("dashboard", "npm", "run test:browser")],
     },
     Suite {
         name: "readers",
         needs: &[Tool::Python],
         uses_services: false,
-        prepare: |_, _| Ok(()),
+        prepare: |_| Ok(()),
         // One case of `cargo xtask soak readers`.
         tests: |_| vec![command(SOAK, "python3", "-B readers.py --small")],
-    },
-    Suite {
-        name: "scenarios",
-        needs: &[Tool::Python],
-        uses_services: true,
-        prepare: prepare_scenarios,
-        tests: |soak| {
-            // The scenarios mostly wait. Those of the soak measure CPU time and use three nodes.
-            let mut pytest = python(SCENARIOS, "pytest --quiet -ra --numprocesses");
-            pytest.arg(if soak { "0" } else { "5" });
-            pytest.env("BATON_INSTALLED", target_dir().join("scenarios"));
-            vec![pytest]
-        },
     },
 ];
 
@@ -135,14 +150,16 @@ pub fn names() -> Vec<&'static str> {
     SUITES.iter().map(|suite| suite.name).collect()
 }
 
-/// Runs the named suites, or all of them. A soak adds frameworks, native clients and more stores.
-pub fn run(report: &Report, names: &[String], soak: bool) {
+/// Runs the named suites, or all of them.
+pub fn run(names: &[String], scope: Scope) -> Result<()> {
+    Report::collect(|report| prepare_and_test(report, names, scope))
+}
+
+pub fn prepare_and_test(report: &Report, names: &[String], scope: Scope) {
     if compile_programs(report) {
-        let suites = prepare(report, names, soak);
-        thread::scope(|scope| {
-            scope.spawn(|| test_kafka_clients(report, &suites, soak));
-            test_others(report, &suites, soak);
-        });
+        let suites = prepare(report, names);
+        let services = start_services(report, &suites);
+        lanes::run(&suites, LANES, |suite| suite.test(report, &services, scope));
     }
 }
 
@@ -151,46 +168,25 @@ pub fn compile_programs(report: &Report) -> bool {
 }
 
 /// Returns the suites that can run.
-pub fn prepare(report: &Report, names: &[String], soak: bool) -> Vec<&'static Suite> {
+pub fn prepare(report: &Report, names: &[String]) -> Vec<&'static Suite> {
     let is_chosen = |suite: &&Suite| names.is_empty() || names.iter().any(|n| n == suite.name);
     let is_prepared = |suite: &&Suite| {
         let step = format!("prepare {}", suite.name);
         has_tools(report, suite.name, suite.needs)
-            && report.step(&step, || (suite.prepare)(report, soak)).is_some()
+            && report.step(&step, || (suite.prepare)(report)).is_some()
     };
     SUITES.iter().filter(is_chosen).filter(is_prepared).collect()
 }
 
-/// The Kafka clients spend minutes waiting for timeouts, so other tests should run beside them.
-pub fn test_kafka_clients(report: &Report, suites: &[&Suite], soak: bool) {
-    test_in_order(report, suites.iter().filter(|suite| suite.name == "kafka"), &[], soak);
-}
-
-/// The scenarios take as long as all other suites, and run beside them. Those of a soak measure CPU
-/// time, and run last.
-pub fn test_others(report: &Report, suites: &[&Suite], soak: bool) {
-    let needs_services = suites.iter().any(|suite| suite.uses_services);
-    let services = if needs_services { start_services(report) } else { Vec::new() };
-    let suites = suites.iter().filter(|suite| suite.name != "kafka");
-    let (beside, others): (Vec<_>, Vec<_>) = suites.partition(|s| s.name == "scenarios" && !soak);
-    thread::scope(|scope| {
-        scope.spawn(|| test_in_order(report, beside, &services, soak));
-        test_in_order(report, others, &services, soak);
-    });
-}
-
-fn test_in_order<'a>(
-    report: &Report,
-    suites: impl IntoIterator<Item = &'a &'a Suite>,
-    services: &[Service],
-    soak: bool,
-) {
-    for suite in suites {
-        for mut command in (suite.tests)(soak) {
-            let name = format!("{}: {}", suite.name, command_line(&command));
-            command.envs(services.iter().map(|service| service.variable.clone()));
-            let limit = if soak { SOAK_LIMIT } else { SUITE_LIMIT };
-            let run = || Job::start(with_settings(&mut command, soak))?.finish(limit);
+impl Suite {
+    pub fn test(&self, report: &Report, services: &[Service], scope: Scope) {
+        for mut command in (self.tests)(scope) {
+            let name = format!("{}: {}", self.name, command_line(&command));
+            command.env("BATON", built("baton"));
+            if self.uses_services {
+                command.envs(services.iter().map(|service| service.variable.clone()));
+            }
+            let run = || Job::start(&mut command)?.finish(SUITE_LIMIT);
             if let Some(output) = report.step(&name, run) {
                 print!("{output}");
                 report.test(&name, Ok(output));
@@ -199,17 +195,17 @@ fn test_in_order<'a>(
     }
 }
 
-fn with_settings(command: &mut Command, soak: bool) -> &mut Command {
-    command.env("BATON", built("baton")).envs(soak.then_some(("BATON_SOAK", "1")))
-}
-
-fn start_services(report: &Report) -> Vec<Service> {
+pub fn start_services(report: &Report, suites: &[&Suite]) -> Vec<Service> {
     let mut services = Vec::new();
+    if !suites.iter().any(|suite| suite.uses_services) {
+        return services;
+    }
     if has_tools(report, "the PostgreSQL fence", &[Tool::Postgres]) {
         services.extend(report.step("start PostgreSQL", Service::postgres));
     }
     if has_tools(report, "the Kafka adapters", &[Tool::Java]) {
-        services.extend(report.step("start Kafka", Service::kafka));
+        let start = || Service::kafka(&built("baton-kafka-clients"));
+        services.extend(report.step("start Kafka", start));
     }
     services
 }
@@ -224,19 +220,15 @@ fn lint(report: &Report, mut command: Command) {
     report.test(&directory.unwrap_or_default(), job::run(&mut command));
 }
 
-fn prepare_kafka(report: &Report, soak: bool) -> Result<()> {
-    install_python_packages(soak)?;
+fn prepare_kafka(report: &Report) -> Result<()> {
+    install_python_packages(false)?;
     for linter in ["ruff format --check .", "ruff check ."] {
         lint(report, python(KAFKA_CLIENTS, linter));
     }
-    for typed in [CHURN, COMPARISONS] {
+    for typed in [MEMBERS, CHURN, COMPARISONS] {
         lint(report, python(typed, "mypy"));
     }
     Ok(())
-}
-
-fn kafka_client(name: &str) -> Command {
-    command(".", built("baton-kafka-clients"), &format!("clients --client {name}"))
 }
 
 /// Builds the Node.js library once, unless Node.js is missing.
@@ -252,24 +244,23 @@ pub fn build_typescript() -> Result<()> {
     job::run(&mut command(TYPESCRIPT, "npm", "run build")).map(drop)
 }
 
-fn prepare_typescript(report: &Report, _soak: bool) -> Result<()> {
+fn prepare_typescript(report: &Report) -> Result<()> {
     build_typescript()?;
     lint(report, command(TYPESCRIPT, "npm", "run lint"));
     lint(report, command(TYPESCRIPT, "npm", "run test:types"));
-    let prettier =
-        format!("prettier --config .prettierrc.json --check ../../{CHURN}/hosts/members.mjs");
+    let prettier = format!("prettier --config .prettierrc.json --check ../../{MEMBERS}/*.mjs");
     lint(report, command(TYPESCRIPT, "npx", &prettier));
     Ok(())
 }
 
-fn prepare_dashboard(report: &Report, _soak: bool) -> Result<()> {
+fn prepare_dashboard(report: &Report) -> Result<()> {
     // Installs ESLint.
     build_typescript()?;
     lint(report, command("dashboard", "npm", "run lint"));
     dashboard::check(report)
 }
 
-fn prepare_go(report: &Report, _soak: bool) -> Result<()> {
+fn prepare_go(report: &Report) -> Result<()> {
     for directory in [GO, GO_WORKER, KAFKA_CLIENTS] {
         let formatted = job::run(&mut command(directory, "gofmt", "-l .")).and_then(|files| {
             ensure!(files.is_empty(), "run gofmt on {files}");
@@ -291,6 +282,7 @@ fn python(directory: &str, line: &str) -> Command {
     command(directory, target_dir().join("python/bin").join(program), args)
 }
 
+/// The soak also needs frameworks and the clients of more stores.
 pub fn install_python_packages(soak: bool) -> Result<()> {
     let venv = target_dir().join("python");
     if !venv.join("bin/pytest").exists() {
@@ -302,8 +294,8 @@ pub fn install_python_packages(soak: bool) -> Result<()> {
     Ok(())
 }
 
-fn prepare_python(report: &Report, soak: bool) -> Result<()> {
-    install_python_packages(soak)?;
+fn prepare_python(report: &Report) -> Result<()> {
+    install_python_packages(false)?;
     for directory in [PYTHON, SCENARIOS, CHAOS_TESTS, "bench"] {
         lint(report, python(directory, "ruff format --check ."));
         lint(report, python(directory, "ruff check ."));
@@ -313,12 +305,12 @@ fn prepare_python(report: &Report, soak: bool) -> Result<()> {
     Ok(())
 }
 
-fn prepare_scenarios(report: &Report, soak: bool) -> Result<()> {
-    install_python_packages(soak)?;
+fn prepare_scenarios(report: &Report) -> Result<()> {
+    install_python_packages(false)?;
     report.check(TYPESCRIPT, build_typescript());
     let mut install = python(SCENARIOS, "python install.py");
     install.arg(target_dir().join("scenarios"));
     // If one package fails, the others are still tested.
-    report.test("install the libraries", job::run(with_settings(&mut install, soak)));
+    report.test("install the libraries", job::run(install.env("BATON", built("baton"))));
     Ok(())
 }

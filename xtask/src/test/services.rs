@@ -1,15 +1,13 @@
 //! The servers that the worker libraries are tested with.
 
-use crate::{
-    cargo::built,
-    job::{self, BUILD_LIMIT, Job},
-};
+use super::tools::Tool;
+use crate::job::{self, BUILD_LIMIT, Job};
 use anyhow::{Context, Result};
 use baton_testkit::{PATIENCE, reserve_ports};
 use std::{
     env, fs,
     path::{Path, PathBuf},
-    process::{self, Command},
+    process::Command,
 };
 
 /// A running server. Dropping it stops the server and deletes its data.
@@ -21,19 +19,19 @@ pub struct Service {
 }
 
 impl Service {
-    fn new(name: &'static str, address: String) -> Result<Service> {
-        let directory = env::temp_dir().join(format!("{}-{}", name.to_lowercase(), process::id()));
+    fn new(name: &'static str, address: String, port: u16) -> Result<Service> {
+        let directory = env::temp_dir().join(format!("{}-{port}", name.to_lowercase()));
         let _ = fs::remove_dir_all(&directory);
         fs::create_dir(&directory)?;
         Ok(Service { variable: (name, address), job: None, directory })
     }
 
-    /// A real Kafka broker. Its first start downloads it.
-    pub fn kafka() -> Result<Service> {
-        let port = reserve_ports(1).start.to_string();
-        let mut service = Service::new("BATON_KAFKA", format!("127.0.0.1:{port}"))?;
-        let mut command = Command::new(built("baton-kafka-clients"));
-        command.args(["kafka", "--port", &port]).env("TMPDIR", &service.directory);
+    /// A real Kafka broker, which the program `baton-kafka-clients` downloads and starts.
+    pub fn kafka(program: &Path) -> Result<Service> {
+        let port = reserve_ports(1).start;
+        let mut service = Service::new("BATON_KAFKA", format!("127.0.0.1:{port}"), port)?;
+        let mut command = Command::new(program);
+        command.args(["kafka", "--port", &port.to_string()]).env("TMPDIR", &service.directory);
         service.job.insert(Job::start(&mut command)?).wait_for_output("listens on", BUILD_LIMIT)?;
         Ok(service)
     }
@@ -43,9 +41,9 @@ impl Service {
         let programs = postgres_programs().context("PostgreSQL is not installed")?;
         let port = reserve_ports(1).start;
         let address = format!("postgresql://test@127.0.0.1:{port}/postgres");
-        let mut service = Service::new("BATON_POSTGRES", address)?;
+        let mut service = Service::new("BATON_POSTGRES", address, port)?;
         // The server refuses to run as root.
-        let is_root = Command::new("id").arg("-u").output()?.stdout == b"0\n";
+        let is_root = Tool::Root.missing().is_none();
         if is_root {
             job::run(Command::new("chown").arg("postgres").arg(&service.directory))?;
         }

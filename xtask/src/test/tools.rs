@@ -12,6 +12,8 @@ pub enum Tool {
     Java,
     Chromium,
     Postgres,
+    Root,
+    Program(&'static str),
 }
 
 impl Tool {
@@ -36,6 +38,12 @@ impl Tool {
                 (Path::new(&path).exists(), format!("{path}, or another path in CHROMIUM"))
             }
             Tool::Postgres => (postgres_programs().is_some(), "a PostgreSQL server".into()),
+            Tool::Root => {
+                (job::run(&mut command(".", "id", "-u")).is_ok_and(|id| id == "0\n"), "root".into())
+            }
+            Tool::Program(name) => {
+                (job::run(&mut command(".", name, "--version")).is_ok(), name.into())
+            }
         };
         (!works).then_some(what)
     }

@@ -22,7 +22,7 @@ usage: core-sim COMMAND
   replay SEED [--bug N] [--html FILE]       run one seed and print its events
   work [--seeds A..B]                       let workers and keys fail; one seed prints its events
   crashes                                   measure the automatic suspension of keys
-  bugs [--seeds N]                          check that the simulation finds the seeded bugs";
+  bugs [--seeds N] [--bug N]                check that the simulation finds the seeded bugs";
 
 fn main() -> Result<()> {
     // A run catches panics and reports them as broken invariants.
@@ -47,7 +47,7 @@ fn main() -> Result<()> {
             let seed = args.get(1).and_then(|s| s.parse().ok()).context(USAGE)?;
             replay(seed, bug, value("--html"))
         }
-        Some("bugs") => bugs(value("--seeds").map_or(Ok(2_000), |b| b.parse())?),
+        Some("bugs") => bugs(value("--seeds").map_or(Ok(2_000), |b| b.parse())?, bug),
         _ => bail!(USAGE),
     }
 }
@@ -104,10 +104,12 @@ fn replay(seed: u64, bug: u8, html: Option<String>) -> Result<()> {
 }
 
 /// Runs seeds with each seeded bug until one breaks an invariant that is listed for the bug.
-fn bugs(seeds_max: u64) -> Result<()> {
-    let mut missed = Vec::new();
-    for bug in BUGS {
+/// Looks for the bug with the number `only`, or for all bugs if that is 0.
+fn bugs(seeds_max: u64, only: u8) -> Result<()> {
+    let mut missed = Vec::from_iter((only != 0).then_some(only));
+    for bug in BUGS.iter().filter(|bug| only == 0 || bug.number == only) {
         let FoundBy::Core(invariants) = bug.found_by else { continue };
+        missed.retain(|number| *number != bug.number);
         let broken = |seed| {
             if checked_by("work").contains(&invariants[0]) {
                 baton_seeded_bugs::set(bug.number);

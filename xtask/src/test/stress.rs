@@ -1,18 +1,17 @@
 //! `baton stress` raises no false alarm. `bugs run` checks that it reports seeded bugs.
 
-use crate::{
-    cargo::{built, cargo},
-    test::SERVER,
-};
+use crate::cargo::{built, cargo};
 use anyhow::{Result, ensure};
-use std::{ops::Range, process::Command, thread};
+use std::{env, ops::Range, process::Command, thread};
 
 pub fn run() -> Result<()> {
-    cargo(SERVER)?;
-    let mut failed = run_seeds(0..10, &[])?;
+    if env::var_os("BATON").is_none() {
+        cargo(super::SERVER)?;
+    }
+    let mut failed = run_seeds(0..2, &[])?;
     println!("with all cores busy:");
     // On busy cores, the restart of all nodes can outlast a lease.
-    let runs = thread::spawn(|| run_seeds(10..20, &["--require-availability=false"]));
+    let runs = thread::spawn(|| run_seeds(2..3, &["--require-availability=false"]));
     let cores = thread::available_parallelism()?.get();
     thread::scope(|scope| {
         for _ in 0..cores {
@@ -32,7 +31,8 @@ pub fn run() -> Result<()> {
 fn run_seeds(seeds: Range<u64>, options: &[&str]) -> Result<Vec<u64>> {
     let mut failed = Vec::new();
     for seed in seeds {
-        let mut stress = Command::new(built("baton"));
+        let mut stress =
+            Command::new(env::var_os("BATON").unwrap_or_else(|| built("baton").into()));
         if !stress.args(["stress", "--seed", &seed.to_string()]).args(options).status()?.success() {
             failed.push(seed);
         }
