@@ -2,10 +2,10 @@
 
 use crate::cargo::{built, cargo};
 use anyhow::{Result, ensure};
-use std::{env, ops::Range, process::Command, thread};
+use std::{env, ops::Range, path::PathBuf, process::Command, thread};
 
 pub fn run() -> Result<()> {
-    if env::var_os("BATON").is_none() {
+    if chosen_server().is_none() {
         cargo(super::SERVER)?;
     }
     let mut failed = run_seeds(0..2, &[])?;
@@ -31,11 +31,15 @@ pub fn run() -> Result<()> {
 fn run_seeds(seeds: Range<u64>, options: &[&str]) -> Result<Vec<u64>> {
     let mut failed = Vec::new();
     for seed in seeds {
-        let mut stress =
-            Command::new(env::var_os("BATON").unwrap_or_else(|| built("baton").into()));
+        let mut stress = Command::new(chosen_server().unwrap_or_else(|| built("baton")));
         if !stress.args(["stress", "--seed", &seed.to_string()]).args(options).status()?.success() {
             failed.push(seed);
         }
     }
     Ok(failed)
+}
+
+/// The tutorials set `BATON` to the checkout.
+fn chosen_server() -> Option<PathBuf> {
+    env::var_os("BATON").map(PathBuf::from).filter(|path| path.is_file())
 }

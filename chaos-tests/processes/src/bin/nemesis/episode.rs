@@ -81,8 +81,8 @@ pub fn pause(ms: u64) {
 }
 
 enum Processes {
-    Healthy(ProcessCluster),
-    Fleet(Fleet),
+    Healthy(Box<ProcessCluster>),
+    Fleet(Box<Fleet>),
 }
 
 /// One cluster with its workers.
@@ -135,8 +135,8 @@ impl<'a> Episode<'a> {
         let mut result = EpisodeResult { number, ..EpisodeResult::default() };
         let (processes, disk) = match setup.workers {
             Workers::Rust => start_healthy(&name, setup, &mut result),
-            Workers::Languages => (Processes::Fleet(Fleet::start(&name)), None),
-            Workers::Warm => (Processes::Fleet(Fleet::start_warm(&name)), None),
+            Workers::Languages => (Processes::Fleet(Fleet::start(&name).into()), None),
+            Workers::Warm => (Processes::Fleet(Fleet::start_warm(&name).into()), None),
         };
         Episode {
             processes,
@@ -326,7 +326,7 @@ fn start_healthy(
         cluster.worker(&format!("w{i}"), &args);
     }
     cluster.wait_until_assigned(Duration::from_secs(30), "12 members have joined");
-    (Processes::Healthy(cluster), disk)
+    (Processes::Healthy(cluster.into()), disk)
 }
 
 /// Stores what the checkers find. Returns the times of the acknowledged commits.
