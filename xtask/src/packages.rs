@@ -15,7 +15,7 @@ const DESCRIPTION: &str = "Group coordinator that runs as a replicated cluster";
 /// Where the content of the packages is put together.
 pub const STAGE: &str = "target/stage";
 /// Makes the packages of Debian and Fedora from one list of files.
-const NFPM: &str = "github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.2";
+const NFPM: &str = "github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.1";
 
 /// The files about licences that every package contains.
 pub struct Components {
