@@ -92,6 +92,9 @@ class Server(Launcher):
     def set_keys(self, group, keys):
         wait_until(lambda: self.call("PUT", f"/v1/groups/{group}/keys", {"keys": keys}))
 
+    def change_keys(self, group, **body):
+        wait_until(lambda: self.call("PATCH", f"/v1/groups/{group}/keys", body))
+
     def configure(self, group, settings):
         wait_until(lambda: self.call("PATCH", f"/v1/groups/{group}/config", settings))
 

@@ -82,10 +82,6 @@ def outcomes(process: Process, count: int) -> dict[str, str]:
     return dict(process.wait_for("changed", count))
 
 
-def patch(server: Server, group: str, **body: object) -> None:
-    wait_until(lambda: server.call("PATCH", f"/v1/groups/{group}/keys", body))
-
-
 def test_a_key_reaches_its_pool_with_its_value_and_restarts_with_a_new_one(
     server: Server, worker: Callable[..., Process], change: Change, name: str
 ) -> None:
@@ -104,7 +100,7 @@ def test_a_key_reaches_its_pool_with_its_value_and_restarts_with_a_new_one(
     acme = server.get(f"/v1/groups/{name}/keys")["items"][0]
     assert (acme["pool"], acme["weight"]) == ("eu", 2)
 
-    patch(server, name, add=[{"key": "acme", "pool": "default"}])
+    server.change_keys(name, add=[{"key": "acme", "pool": "default"}])
     assert plain.wait_for("value") == plain.events("next") == [["acme", "blue"]]
 
 
@@ -114,11 +110,11 @@ def test_a_key_that_returns_is_restored_unless_it_is_to_start_fresh(
     calls = ["add", "replace", "add:fresh", "replace:fresh"]
     groups = {call: f"{name}-{number}" for number, call in enumerate(calls)}
     for group in groups.values():
-        patch(server, group, add=[{"key": "acme", "weight": 3}, {"key": "bolt"}])
-        patch(server, group, suspend=["acme"])
+        server.change_keys(group, add=[{"key": "acme", "weight": 3}, {"key": "bolt"}])
+        server.change_keys(group, suspend=["acme"])
         offsets = {"offsets": [{"key": "acme", "offset": 7}]}
         assert server.call("PUT", f"/v1/groups/{group}/offsets", offsets)
-        patch(server, group, remove=["acme"])
+        server.change_keys(group, remove=["acme"])
     process = change(f"{group}:{call}" for call, group in groups.items())
     assert set(outcomes(process, len(calls)).values()) == {"ok"}
     for call, group in groups.items():
@@ -134,9 +130,9 @@ def has_acme(server: Server, group: str) -> bool:
 
 def undo(server: Server, call: Call) -> None:
     if call.method == "remove":
-        patch(server, call.group, add=[{"key": "acme"}])
+        server.change_keys(call.group, add=[{"key": "acme"}])
     else:
-        patch(server, call.group, remove=["acme"])
+        server.change_keys(call.group, remove=["acme"])
 
 
 def is_done(server: Server, call: Call) -> bool:

@@ -4,8 +4,7 @@ from testkit import wait_until
 
 
 def change(server, group, add=(), remove=()):
-    body = {"add": [{"key": key} for key in add], "remove": list(remove)}
-    wait_until(lambda: server.call("PATCH", f"/v1/groups/{group}/keys", body))
+    server.change_keys(group, add=[{"key": key} for key in add], remove=list(remove))
 
 
 def keys_of_member(server, group, field):

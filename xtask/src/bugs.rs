@@ -3,7 +3,9 @@
 
 use crate::{
     arguments::{passed_on, values},
-    cargo::{built, cargo, cargo_command, run as run_command, simulated_command, target_dir},
+    cargo::{
+        built, cargo, cargo_command, only_build, run as run_command, simulated_command, target_dir,
+    },
     test::SERVER,
 };
 use anyhow::{Context, Result, bail};
@@ -14,6 +16,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    thread,
 };
 
 const PATCHES: &str = "chaos-tests/seeded-bugs/patches";
@@ -76,9 +79,17 @@ pub fn check() -> Result<()> {
 }
 
 /// Builds a patched copy of the workspace and fails if a bug is not detected there.
-pub fn detect() -> Result<()> {
-    detect_quickly()?;
-    find_by_tests(|package| SLOW_TO_BUILD.contains(&package))?;
+fn detect() -> Result<()> {
+    patch_copy()?;
+    // The simulations have their own target directory, so both threads can compile.
+    thread::scope(|scope| {
+        let simulations = scope.spawn(|| {
+            find_by_core_simulation()?;
+            run_command(&mut in_copy(simulated_command(&only_build(CLUSTER_SIM))))
+        });
+        let tests = check_quarantine().and_then(|()| find_by_tests(|_| true));
+        simulations.join().expect("the thread does not panic").and(tests)
+    })?;
     find_by_stress()?;
     run_command(in_copy(simulated_command(CLUSTER_SIM)).args(["bugs", "--jobs", "2"]))
 }
@@ -86,14 +97,23 @@ pub fn detect() -> Result<()> {
 /// Like [`detect`], without the bugs whose tests take minutes to build.
 fn detect_quickly() -> Result<()> {
     patch_copy()?;
-    run_command(in_copy(simulated_command(CORE_SIM)).arg("bugs"))?;
+    find_by_core_simulation()?;
+    check_quarantine()?;
+    find_by_tests(|package| !SLOW_TO_BUILD.contains(&package))
+}
+
+fn find_by_core_simulation() -> Result<()> {
+    run_command(in_copy(simulated_command(CORE_SIM)).arg("bugs"))
+}
+
+fn check_quarantine() -> Result<()> {
     // This test is part of the patches: it needs a command that breaks an invariant.
     let command = "test -p baton-coordinator --test suite command_that_breaks_an_invariant";
     let output = in_copy(cargo_command(command)).output().context("cargo cannot be started")?;
     if !String::from_utf8_lossy(&output.stdout).contains("1 passed") {
         bail!("`cargo {command}` fails in {COPY}");
     }
-    find_by_tests(|package| !SLOW_TO_BUILD.contains(&package))
+    Ok(())
 }
 
 /// Fails if the tests of the chosen packages do not detect their bugs.
@@ -123,7 +143,6 @@ fn find_by_tests(is_chosen: impl Fn(&str) -> bool) -> Result<()> {
 
 /// Fails unless default runs of `baton stress` report its own bugs, and the second owner of bug 2.
 fn find_by_stress() -> Result<()> {
-    patch_copy()?;
     run_command(&mut in_copy(cargo_command(SERVER)))?;
     // Both builds use the same path, and no other test may start the patched server.
     let server = built("baton-with-bugs");
