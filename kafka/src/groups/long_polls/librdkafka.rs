@@ -78,6 +78,8 @@ impl NodeGroups {
             heartbeats.is_hurried.store(is_hurried, Relaxed);
             return Ok(result);
         }
+        // This heartbeat has renewed the session too, and the client may never repeat it.
+        heartbeats.note(group, &view.member, Some(Instant::now()));
         *locked(&heartbeats.paused) =
             Some(Wait { epoch: view.epoch, retries: wait.retries + 1, ..wait });
         let message = "another request is waiting behind the heartbeat: send it again".into();

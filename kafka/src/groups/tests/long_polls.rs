@@ -268,3 +268,23 @@ async fn the_long_poll_of_librdkafka_outlasts_a_new_epoch_and_two_commits() {
     let last = connection.wait_and_interrupt(false).await;
     assert_eq!((last.error_code, last.member_epoch), (0, epoch + 1));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn librdkafka_is_removed_early_if_it_is_killed_during_a_long_poll() {
+    let (groups, _upstream) = start().await;
+    let settings = [
+        (Setting::SessionTimeout, Some(300_000)),
+        (Setting::HeartbeatInterval, Some(15_000)),
+        (Setting::DisconnectTimeout, Some(1_000)),
+    ];
+    let change = MetaCommand::SetGroupConfig { group: "g".into(), settings: settings.into() };
+    groups.node.change_metadata(change).await.expect("valid settings");
+    let heartbeats = librdkafka();
+    let (epoch, both) = until_assigned(&groups, &heartbeats, heartbeat(0), 2).await;
+    assert_eq!(commit(&groups, "m", epoch, 1).await, 0);
+    let connection = Connection { groups: &groups, heartbeats, report: report(epoch, both) };
+    connection.wait_and_interrupt(true).await;
+    groups.connection_ended(&connection.heartbeats, None);
+    let is_removed = async || !groups.node.has_kafka_members(&"g".into());
+    eventually_async("the member is removed before its session expires", is_removed).await;
+}
