@@ -32,6 +32,11 @@ impl SmallDisk {
         }
         Ok(())
     }
+    pub fn resize(&self, mib: u32) -> Result<()> {
+        let options = format!("remount,size={mib}m");
+        let status = Command::new("mount").args(["-o", &options]).arg(&self.0).status()?;
+        status.success().then_some(()).ok_or_else(|| Error::other(format!("mount: {status}")))
+    }
     /// Makes room again.
     pub fn free(&self) -> Result<()> {
         fs::remove_file(self.ballast())

@@ -218,12 +218,14 @@ impl ProcessCluster {
         }
     }
     pub fn wait_ready(&self, n: usize) {
-        eventually(&format!("node {n} is ready"), || {
-            match call(&self.http[n - 1], "GET", "/readyz", "", SLOW) {
-                Ok((200, ..)) => Ok(()),
-                other => Err(other),
-            }
-        });
+        eventually(&format!("node {n} is ready"), || self.readiness(n));
+    }
+    /// The error is the node's response.
+    pub fn readiness(&self, n: usize) -> Result<(), String> {
+        match call(&self.http[n - 1], "GET", "/readyz", "", SLOW) {
+            Ok((200, ..)) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
     }
     pub fn assert_nodes_alive(&mut self) {
         for (i, n) in self.nodes.iter_mut().enumerate() {

@@ -1,4 +1,4 @@
-//! One cluster under a series of faults. The number of an episode determines all its faults.
+//! One cluster under a series of faults. The number of an episode is the seed of its faults.
 
 use crate::faults::{Effect, FAULTS, Row};
 use anyhow::Result;
@@ -12,18 +12,19 @@ use baton_process_tests::{
     launcher::baton_path,
     namespaces::{HUB, Network, address},
 };
-use baton_testkit::Rng;
+use baton_testkit::{Rng, eventually};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
-    iter,
+    fs, iter,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 const PARTITIONS: usize = 24;
-/// The size of the disk that is filled.
+/// The size of the disk that is filled. It is too small for checkpoints and snapshots.
 const DISK_MIB: u32 = 48;
+const ENLARGED_DISK_MIB: u32 = 512;
 pub const SESSION: Duration = Duration::from_secs(6);
 /// The maximum age of the last acknowledged commit before a fault, in ns. Twelve members commit all
 /// the time.
@@ -93,6 +94,7 @@ pub struct Episode<'a> {
     pub net: Option<&'a Network>,
     /// The small disk of one node.
     pub disk: Option<SmallDisk>,
+    pub is_disk_enlarged: bool,
     /// The leader at the start of this turn.
     leader: usize,
     result: EpisodeResult,
@@ -120,9 +122,7 @@ pub fn run_episode(number: u64, setup: &Setup) -> Result<EpisodeResult> {
             (Some(_), 5) => episode.finish_upgrade(),
             _ => episode.run_fault(node)?,
         }
-        for node in 1..=3 {
-            episode.cluster().wait_ready(node);
-        }
+        episode.wait_until_ready()?;
         // The time without commits after a kill ends here at the latest.
         pause(300);
     }
@@ -144,6 +144,7 @@ impl<'a> Episode<'a> {
             random: Rng(number),
             net: setup.net,
             disk,
+            is_disk_enlarged: false,
             leader: 0,
             result,
             leader_kills: Vec::new(),
@@ -215,6 +216,30 @@ impl<'a> Episode<'a> {
             }
         }
         self.fleet().expect("it was there above").round(&faults);
+    }
+
+    /// A node that needs its leader's snapshot waits for disk space, and its log asks for some. It
+    /// gets a larger disk, and must then catch up.
+    fn wait_until_ready(&mut self) -> Result<()> {
+        let small = self.cluster().hosts.iter().position(|host| host.data.is_some());
+        if let Some(node) = small.filter(|_| !self.is_disk_enlarged).map(|index| index + 1) {
+            let cluster = self.cluster();
+            let log = cluster.dir.join(format!("node-{node}.log"));
+            let needs_snapshot = eventually("the node is ready, or needs a snapshot", || {
+                let is_receiving = fs::read_to_string(&log)
+                    .is_ok_and(|text| text.contains("receiving a group's state"));
+                (is_receiving || cluster.readiness(node).is_ok()).then_some(is_receiving)
+            });
+            if let Some(disk) = self.disk.as_ref().filter(|_| needs_snapshot) {
+                disk.resize(ENLARGED_DISK_MIB)?;
+                self.is_disk_enlarged = true;
+                self.count("snapshot for a small disk");
+            }
+        }
+        for node in 1..=3 {
+            self.cluster().wait_ready(node);
+        }
+        Ok(())
     }
 
     /// Returns the time before the kill.

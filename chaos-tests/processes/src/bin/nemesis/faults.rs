@@ -41,7 +41,7 @@ pub const FAULTS: [Row; 19] = [
     with(has_network, row("cut in one direction", [1, 0, 0], Effect::Node(cut_one_way))),
     with(can_delay, row("slow link", [2, 0, 0], Effect::Node(delay_link))),
     with(|_| SlowSyncs::possible(), row("slow disk", [1, 0, 0], Effect::Node(delay_syncs))),
-    with(|episode| episode.disk.is_some(), row("full disk", [1, 0, 0], Effect::Cluster(fill_disk))),
+    with(has_small_disk, row("full disk", [1, 0, 0], Effect::Cluster(fill_disk))),
     row("rolling restart", [1, 0, 0], Effect::Cluster(restart_each_node)),
     row("all nodes killed", [1, 0, 0], Effect::Cluster(kill_all_nodes)),
     row("proxy restarted", [0, 0, 1], Effect::Cluster(restart_proxy)),
@@ -63,6 +63,11 @@ impl Row {
 
 fn has_network(episode: &Episode) -> bool {
     episode.net.is_some()
+}
+
+/// On a larger disk the node writes checkpoints, and exits if the disk fills up during one.
+fn has_small_disk(episode: &Episode) -> bool {
+    episode.disk.is_some() && !episode.is_disk_enlarged
 }
 
 fn can_delay(episode: &Episode) -> bool {
