@@ -13,7 +13,6 @@ from cluster import SecureServer, Server
 from ingress import TICKET, Answer, Ingress, Request
 from libraries import IS_SOAK
 from processes import Process
-from testkit import wait_until
 
 Change = Callable[..., Process]
 METHODS = ["add", "remove", "replace"]
