@@ -32,7 +32,7 @@ int main(void) {
 class Lab(ExitStack):
     """A cluster in a temporary directory. Closing it kills everything that it started."""
 
-    stop_scope = "group"
+    stop_scope = "command"
 
     def __init__(self, nodes: int = 1) -> None:
         super().__init__()

@@ -1,5 +1,5 @@
 # Three nodes on one host, for evaluation. Run in this directory:
-#   head -c 32 /dev/urandom | od -An -tx1 | tr -d ' \n' | sudo install -m 400 -o 7600 /dev/stdin secret
+#   ./compose-setup.sh           # creates the cluster secret and an API token
 #   docker compose up            # uses the image from `cargo xtask release`; --build builds it
 # The addresses are fixed, because BATON_PEERS must stay valid after a restart.
 x-node: &node
@@ -8,12 +8,13 @@ x-node: &node
   read_only: true
   restart: unless-stopped
   stop_grace_period: 15s
-  secrets: [baton_secret]
+  secrets: [baton_secret, baton_principals]
 
 x-env: &env
   BATON_PEERS: "1=10.76.0.11:7700,2=10.76.0.12:7700,3=10.76.0.13:7700"
   BATON_SECRET_FILE: /run/secrets/baton_secret
-  # These nodes use neither TLS nor API tokens, so their ports are published on loopback only.
+  BATON_PRINCIPALS: /run/secrets/baton_principals
+  # These nodes do not use TLS, so their ports are published on loopback only.
   BATON_INSECURE: "true"
 
 services:
@@ -42,3 +43,4 @@ networks:
 volumes: {node-1: {}, node-2: {}, node-3: {}}
 secrets:
   baton_secret: {file: ./secret}
+  baton_principals: {file: ./principals}

@@ -28,7 +28,7 @@ spec:
         - name: worker
           image: billing:1
           # For a worker that uses a library, replace both lines with your program.
-          command: [baton, run, --keys, billing, --stop-scope, command, --]
+          command: [baton, run, --keys, billing, --]
           args: [sh, -c, 'while echo "working on $BATON_KEY"; do sleep 5; done']
           env:
             # From another namespace: https://baton.NAMESPACE.svc:7600

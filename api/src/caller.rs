@@ -102,6 +102,11 @@ impl Caller {
         allowed.map_err(|why| ApiError::new(code::FORBIDDEN, why))
     }
 
+    /// Whether the caller may join the group, and so sees the credentials in its values.
+    pub fn may_join(&self, group: &str) -> bool {
+        self.require(Role::Member, group).is_ok()
+    }
+
     /// Only for the group's administrators: `action` is written to the audit log.
     pub fn require_admin(&self, action: &str, group: &str) -> Result<(), ApiError> {
         let allowed = self.require(Role::Admin, group);

@@ -65,6 +65,9 @@ fn group_problem(e: &G) -> Problem {
             problem(code::LIMIT_REACHED).at_limit("members of the group").after(LIMIT_RETRY_MS)
         }
         G::InvalidRegex { .. } | G::UnsupportedVersion { .. } => problem(code::INVALID_FIELD),
+        G::MayBeAlive { reason, remaining_ms, owns_removed_key: true } => {
+            Problem::new(code::KEY_NOT_RELEASED, reason).after(*remaining_ms)
+        }
         G::MayBeAlive { remaining_ms, .. } => {
             problem(code::MEMBER_MAY_BE_ALIVE).after(*remaining_ms)
         }
@@ -94,6 +97,7 @@ fn group_problem(e: &G) -> Problem {
         G::UnknownKey { .. } => problem(code::UNKNOWN_KEY),
         G::GroupHasKeys { .. } => problem(code::GROUP_HAS_KEYS),
         G::TooManyKeysRemoved { .. } => problem(code::TOO_MANY_KEYS_REMOVED),
+        G::ForceRequired { restores_other_value: true, .. } => problem(code::KEY_VALUE_DIFFERS),
         G::ForceRequired { .. } => problem(code::FORCE_REQUIRED),
         G::TicketExpired => problem(code::TICKET_EXPIRED),
         G::Loading { .. } | G::Unavailable { .. } => problem(code::UNAVAILABLE).after(RETRY_MS),

@@ -205,7 +205,7 @@ def check(name: str, mode: str, folder: Path) -> None:
     assert "lost orders" not in b.log(), b.log()
     b.run(f"member remove billing {member}")
     worker.kill()
-    b.run("topic delete orders")
+    b.run("topic delete orders --yes")
     b.add_node("node add", 4)
     b.add_node("node replace 4", 5)
     b.run("node remove 5")

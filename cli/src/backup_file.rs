@@ -5,6 +5,7 @@ mod summary;
 
 pub use summary::Summary;
 
+use crate::output::make_output_private;
 use baton_api_types::{BACKUP_FORMAT, BackupRecord, backup_format};
 use encoding_rs::{Encoding, UTF_8};
 use std::{
@@ -38,6 +39,7 @@ impl Writer {
     /// Starts the backup of a cluster.
     pub fn create(path: &Path, cluster_id: String, feature_level: u16) -> Result<Writer, Error> {
         let (path, temporary, out): (PathBuf, _, Box<dyn Write>) = if is_stream(path) {
+            make_output_private();
             ("standard output".into(), None, Box::new(io::stdout()))
         } else if path.exists() {
             return Err(Error(format!("{} already exists; choose another name", path.display())));

@@ -122,9 +122,10 @@ pub enum Command {
         #[command(flatten)]
         changes: plan::Changes,
     },
-    /// Delete groups and the offsets that Baton stores for them; the groups must have no members
+    /// Delete groups with their settings and the offsets that Baton stores for them
     ///
-    /// A group's settings remain, and apply to a new group with the same name.
+    /// The groups must have no members. If only a group's settings remain, the command deletes
+    /// those. If --force skips the wait for a removed member's lease, the session timeout stays.
     Delete {
         /// The group ids
         #[arg(required = true, value_name = "GROUP")]

@@ -4,6 +4,7 @@ use crate::{
     api::{Connection, Exit, Failure, Format, http_client, print_json},
     cluster,
     output::{count, print, print_error, table},
+    text::printable,
 };
 use baton_api_types::{ClusterView, NodeView};
 use baton_client::{Credentials, Error, http::Method};
@@ -33,8 +34,10 @@ pub fn run(connection: &Connection, local: bool) -> Result<Exit, Failure> {
     let (checked, view) = if local { (client.check_local()?, None) } else { client.check_all()? };
     let lost = view.as_ref().and_then(cluster::lost_quorum);
     let exit = exit_of(&checked, view.as_ref());
-    let problems: Vec<String> =
-        view.iter().flat_map(|v| &v.nodes).flat_map(cluster::node_problems).collect();
+    let of_nodes = view.iter().flat_map(|v| &v.nodes).flat_map(cluster::node_problems);
+    // Before a cluster exists, its problems say what it is waiting for.
+    let of_forming = view.iter().filter(|v| v.cluster_id.is_none()).flat_map(|v| &v.problems);
+    let problems: Vec<String> = of_forming.map(|p| printable(&p.text)).chain(of_nodes).collect();
     if connection.output == Format::Json {
         let nodes = checked.iter().map(|c| node_json(c, view.as_ref()));
         print_json(&serde_json::json!({

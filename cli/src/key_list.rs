@@ -1,24 +1,20 @@
 //! Reads a list of key names. A misread name removes a key, so ambiguous input is refused.
 
+mod cells;
 mod columns;
 mod delimited;
+mod doubts;
+mod json;
 mod table;
 
 use crate::text::shell_word;
-use baton_api_types::{KEYS_MAX, ListedKey, NewKey};
+use baton_api_types::{KEYS_MAX, NewKey};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_MAX: usize = 249;
 const AS_LINES: &str = "If each line is a name exactly as written, pass --format lines";
 const NOT_UNICODE: &str = "the text is neither UTF-8 nor UTF-16; save it as UTF-8";
 const AS_CSV: &str = "pass --format csv, or --column NAME if it has a header";
-/// How lines begin that are evidently not names.
-const MARKUP: &[(&str, &[&str])] = &[
-    ("a comment", &["#", "//", "/*", "-- ", "; ", "<!--"]),
-    ("a merge conflict", &["<<<<<<<", "|||||||", "=======", ">>>>>>>"]),
-    ("YAML or Markdown", &["---", "- ", "* ", "```"]),
-    ("HTML or XML", &["<!", "<?", "</", "<html"]),
-];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
@@ -26,7 +22,7 @@ pub enum Format {
     Lines,
     /// A table as psql prints it
     Table,
-    /// An array of names, or of objects with key, value, pool and weight
+    /// An array of names, or of objects with key, value, pool and weight; null resets a field
     Json,
     /// Values separated by commas, semicolons, tabs or vertical bars
     Csv,
@@ -80,13 +76,10 @@ pub fn parse(bytes: &[u8], options: &ListOptions) -> Result<KeyList, String> {
             (1..).zip(text.lines()).try_for_each(|(n, line)| list.add(n, NewKey::named(line)))?
         }
         Format::Table => table::read(&text, options, &mut list)?,
-        Format::Json => read_json(&text, &mut list)?,
+        Format::Json => json::read(&text, &mut list)?,
         Format::Csv => delimited::read(&text, options, &mut list)?,
     }
     list.warn_of_padding();
-    if format == Format::Lines && options.format.is_none() {
-        list.warn_of_other_format();
-    }
     Ok(list)
 }
 
@@ -110,24 +103,9 @@ fn detect_format(text: &str, column: Option<&str>) -> Format {
     match column {
         _ if table::is_table(text) => Format::Table,
         Some(_) => Format::Csv,
-        None if is_json_array(text.trim()) => Format::Json,
+        None if json::is_array(text.trim()) => Format::Json,
         None => Format::Lines,
     }
-}
-
-/// True for a truncated array too, but not for lines such as `[eu] acme` or `["eu", 1]`.
-fn is_json_array(text: &str) -> bool {
-    let Some(items) = text.strip_prefix('[') else { return false };
-    let is_json = |text| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
-    let has_items = items.trim_start().starts_with(['"', '{']);
-    is_json(text) || has_items && !text.lines().next().is_some_and(is_json)
-}
-
-fn read_json(text: &str, list: &mut KeyList) -> Result<(), String> {
-    let items: Vec<ListedKey> = serde_json::from_str(text).map_err(|e| {
-        format!("line {}: not a JSON array of strings or keys: {e}. {AS_LINES}", e.line())
-    })?;
-    (1..).zip(items).try_for_each(|(n, item)| list.add(n, item.into()))
 }
 
 impl KeyList {
@@ -181,48 +159,6 @@ impl KeyList {
         self.warnings.push(format!(
             "spaces around a name are part of it ({total} {noun}, the first in {first})"
         ));
-    }
-
-    fn warn_of_other_format(&mut self) {
-        let Some((first, _)) = self.names.iter().min_by_key(|(_, n)| **n) else { return };
-        let is_in_most = |separator: u8| {
-            let lines = self.names.keys().filter(|name| name.contains(char::from(separator)));
-            2 * lines.count() > self.names.len()
-        };
-        let opens_json =
-            |name: &String| matches!(name.as_bytes(), [b'[' | b'{'] | [b'[' | b'{', b'"', ..]);
-        let advice = if self.names.keys().any(opens_json) {
-            "JSON, but is read as plain lines because it is not a single array".into()
-        } else if delimited::SEPARATORS.into_iter().any(is_in_most)
-            || self.names.keys().any(|name| unquote(name, "\"").is_some())
-            || columns::is_usual_header(first)
-        {
-            format!("CSV, but is read as plain lines. For CSV, {AS_CSV}")
-        } else {
-            return;
-        };
-        self.warnings.push(format!("the list looks like {advice}. {AS_LINES}"));
-    }
-
-    /// The plain lines that look like markup, in order: how each begins, and why it is refused.
-    /// Lines that begin alike appear once.
-    pub fn find_markup(&self) -> Vec<(&str, String)> {
-        let mut found = Vec::new();
-        for (name, number) in self.names.iter().filter(|_| self.format == Format::Lines) {
-            let text = name.trim_start();
-            found.extend(MARKUP.iter().find_map(|(kind, marks)| {
-                let rest = marks.iter().find_map(|mark| text.strip_prefix(mark))?;
-                Some((number, &name[..name.len() - rest.len()], name, kind))
-            }));
-        }
-        found.sort();
-        let mut seen = BTreeSet::new();
-        found.retain(|(_, start, ..)| seen.insert(*start));
-        let describe = |(number, start, name, kind)| {
-            let problem = format!("line {number}: {name:?} looks like {kind}, but would be a key");
-            (start, format!("{problem}. {AS_LINES}"))
-        };
-        found.into_iter().map(describe).collect()
     }
 
     /// False if [`KeyList::check_replacements`] succeeds for any group.

@@ -2,31 +2,35 @@
 
 mod describe;
 mod input;
+mod list;
 mod removed;
 
 use crate::{
-    api::{Api, Exit, Failure, parse, print_json},
+    api::{Api, Exit, Failure, parse},
     group_list::path,
     key_details,
     key_list::ListOptions,
-    output::{count, key_names, list_names, print, print_error, shorten, table},
+    output::{count, key_names, list_names, print, print_error},
     report::{done, note},
-    stalls,
     text::{printable, suggest},
 };
 use baton_api_types::{
-    GroupView, HistoryResponse, KeyDetails, KeysChangeDetails, KeysPatch, KeysRequest, NewKey,
-    OwnerState, SetKeysQuery, code,
+    GroupView, HistoryResponse, KeysChangeDetails, KeysPatch, KeysRequest, NewKey, SetKeysQuery,
+    code,
 };
 use baton_client::http::Method;
 use clap::ArgAction;
 use serde::Serialize;
 use serde_json::json;
-use std::{collections::BTreeSet, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeSet,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The characters of a value that a table shows.
-const VALUE_SHOWN_MAX: usize = 60;
+/// The wait for the old owner of a key. It exceeds the default rebalance timeout plus a session.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
@@ -39,7 +43,8 @@ pub enum Command {
         names: Vec<String>,
         #[command(flatten)]
         details: Details,
-        /// Allow moving a working key to a pool without members
+        /// Allow moving a working key to a pool without members, and restoring a removed key with
+        /// another value
         #[arg(long)]
         force: bool,
         /// Only show what would change, and exit as the real run would
@@ -102,10 +107,11 @@ pub enum Command {
     /// Replace all keys with the names in a file
     ///
     /// Keys that remain keep their owners and offsets, and the values, pools and weights that the
-    /// list omits. Blank lines and duplicates are skipped. The file has one name per line, a psql
-    /// table, a JSON array or CSV, in UTF-8 or in UTF-16 with a byte order mark. In plain lines,
-    /// spaces, commas and quotes are part of the name. Without --format, a line that looks like a
-    /// comment or other markup is refused, unless the group already has such a key.
+    /// list omits. An empty cell or JSON's null resets them. Blank lines and duplicates are
+    /// skipped. The file has one name per line, a psql table, a JSON array or CSV, in UTF-8 or in
+    /// UTF-16 with a byte order mark. In plain lines, spaces, commas and quotes are part of the name.
+    /// Without --format, lines that look like CSV, JSON, comments or other markup are refused,
+    /// unless the group already has such keys.
     Set {
         /// The group id
         group: String,
@@ -113,8 +119,8 @@ pub enum Command {
         file: PathBuf,
         #[command(flatten)]
         list: ListOptions,
-        /// Allow removing more than half of the keys or changing their values, and moving a working
-        /// key to a pool without members
+        /// Allow removing more than half of the keys or changing their values, moving a working key
+        /// to a pool without members, and restoring a removed key with another value
         #[arg(long)]
         force: bool,
         /// Only show what would change, and exit as the real run would
@@ -127,8 +133,8 @@ pub enum Command {
 
 #[derive(clap::Args, Debug)]
 pub struct Details {
-    /// Configuration for each key's owner, at most 1 KiB and no secret; a change restarts the key,
-    /// and '' removes the value
+    /// Configuration for each key's owner, at most 1 KiB; a change restarts the key, and ''
+    /// removes the value
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     value: Option<String>,
     /// Give the keys only to workers that serve this pool
@@ -142,7 +148,7 @@ pub struct Details {
 #[derive(clap::Args, Debug)]
 pub struct Restore {
     /// Give keys that were removed within the last day their offsets, values, pools, weights and
-    /// suspensions back; with false, they start fresh
+    /// suspensions back; with false, they start fresh once their last owners have released them
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, default_value_t = true)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     restore: bool,
@@ -162,7 +168,7 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             removed::list(api, &group, prefix.as_deref())
         }
         Command::List { group, prefix, suspended, .. } => {
-            list(api, &group, prefix.as_deref(), suspended)
+            list::run(api, &group, prefix.as_deref(), suspended)
         }
         Command::Describe { group, key } => describe::run(api, &group, &key),
         Command::Set { group, file, list, force, dry_run, restore: Restore { restore } } => set(
@@ -174,13 +180,31 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
     }
 }
 
+/// Sends a change. Retries it while a key that is to start fresh still has its old owner.
 fn change(
     api: &Api,
     method: Method,
     path: &str,
     body: &impl Serialize,
 ) -> Result<KeysChangeDetails, Failure> {
-    parse(&api.call_slowly(method, path, body)?)
+    let end = Instant::now() + RELEASE_TIMEOUT;
+    let mut noted = String::new();
+    loop {
+        let refusal = match api.call_slowly(method.clone(), path, body) {
+            Err(e) if e.code.as_deref() == Some(code::KEY_NOT_RELEASED) => e,
+            result => return parse(&result?),
+        };
+        if Instant::now() >= end {
+            let waited = RELEASE_TIMEOUT.as_secs();
+            let message = format!("nothing was changed, because after {waited} s {refusal}");
+            return Err(Failure { message, ..refusal });
+        }
+        if refusal.message != noted {
+            note(api, &format!("waiting to start fresh: {refusal}"));
+            noted = refusal.message;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
 }
 
 /// Prints what a dry run would change with `--force`, and fails as the real run would.
@@ -193,7 +217,7 @@ fn refuse(
 ) -> Result<Exit, Failure> {
     // With JSON, a command that fails prints only its error.
     if !api.json {
-        removed::print_notes(group, changed, true);
+        print_notes(group, changed, true);
         print(&describe(group, changed, true));
     }
     let message = format!("{}, so this needs --force", printable(reason));
@@ -214,7 +238,7 @@ fn add(
     if let Some(reason) = &changed.needs_force {
         return refuse(api, group, &changed, code::FORCE_REQUIRED, reason);
     }
-    removed::print_notes(group, &changed, dry_run);
+    print_notes(group, &changed, dry_run);
     let is_weighted = || {
         api.get::<GroupView>(&path(group, ""))
             .is_ok_and(|g| ["weighted", "load"].contains(&&*g.assignor))
@@ -233,7 +257,7 @@ fn remove(api: &Api, group: &str, names: Vec<String>) -> Result<Exit, Failure> {
     let unique = unknown.len();
     let patch = KeysPatch { remove: names, ..KeysPatch::default() };
     let changed = change(api, Method::PATCH, &path(group, "/keys"), &patch)?;
-    removed::print_notes(group, &changed, false);
+    print_notes(group, &changed, false);
     if changed.change.count == 0 && changed.change.removed_count == 0 {
         warn_if_group_is_unknown(api, group);
     }
@@ -341,8 +365,18 @@ fn set(
     if let Some(reason) = &changed.needs_force {
         return refuse(api, group, &changed, code::FORCE_REQUIRED, reason);
     }
-    removed::print_notes(group, &changed, dry_run);
+    print_notes(group, &changed, dry_run);
     done(api, &changed, &describe(group, &changed, dry_run))
+}
+
+fn print_notes(group: &str, changed: &KeysChangeDetails, dry_run: bool) {
+    removed::print_notes(group, changed, dry_run);
+    if !changed.unserved_pools.is_empty() {
+        print_error(&format!(
+            "note: new keys do not run until a worker serves their pool. No worker serves {}",
+            list_names(&changed.unserved_pools)
+        ));
+    }
 }
 
 fn describe(group: &str, changed: &KeysChangeDetails, dry_run: bool) -> String {
@@ -376,52 +410,4 @@ fn describe(group: &str, changed: &KeysChangeDetails, dry_run: bool) -> String {
     let (group, has) = (printable(group), if dry_run { "would have" } else { "has" });
     lines.push(format!("{unchanged}{group} {has} {}", count(c.count as usize, "key")));
     lines.join("\n")
-}
-
-fn list(api: &Api, group: &str, prefix: Option<&str>, suspended: bool) -> Result<Exit, Failure> {
-    let keys = match suspended {
-        true => key_details::read_suspended(api, group, prefix)?,
-        false => key_details::read_all(api, group, prefix)?,
-    };
-    if api.json {
-        print_json(&keys);
-    } else if keys.is_empty() {
-        let such = if prefix.is_some() { " with this prefix" } else { "" };
-        let kind = if suspended { "suspended " } else { "" };
-        print(&format!("{} has no {kind}keys{such}", printable(group)));
-    } else {
-        let default_pool = if keys.iter().any(|k| k.pool.is_some()) { "default" } else { "" };
-        let rows: Vec<Vec<String>> = keys.into_iter().map(|k| row(k, default_pool)).collect();
-        let header = ["KEY", "POOL", "OWNER", "ADDRESS", "WEIGHT", "OFFSET", "VALUE", "STATE"];
-        print(&table(&header, &rows));
-    }
-    Ok(Exit::Success)
-}
-
-fn row(details: KeyDetails, default_pool: &str) -> Vec<String> {
-    let KeyDetails { view: k, stall, suspended, value, pool } = details;
-    let ownership = match k.state {
-        OwnerState::Assigned | OwnerState::Free => None,
-        OwnerState::PendingRevocation => Some("pending revocation"),
-        OwnerState::Held => Some("held"),
-    };
-    let stall = stall.map(|s| {
-        let state = if s.error.is_some() { "failing" } else { "loading" };
-        format!("{state} {}", stalls::describe_stall(&s))
-    });
-    let states = [
-        ownership.map(String::from),
-        stall,
-        suspended.map(|s| format!("suspended {}", stalls::describe_suspension(&s))),
-    ];
-    vec![
-        k.key,
-        pool.unwrap_or_else(|| default_pool.into()),
-        k.member_id.unwrap_or_else(|| "-".into()),
-        k.address.unwrap_or_else(|| "-".into()),
-        k.weight.to_string(),
-        k.offset.map_or("-".into(), |offset| offset.to_string()),
-        shorten(value.unwrap_or_default(), VALUE_SHOWN_MAX),
-        states.into_iter().flatten().collect::<Vec<_>>().join(", "),
-    ]
 }

@@ -43,7 +43,7 @@ mod words;
 pub use api::{Api, Connection, Exit, Failure, Format, Security};
 pub use backup::{Options as BackupOptions, warn_of_deleted_topics};
 pub use group_config::period;
-pub use output::{print, print_error, print_note, print_raw, write_error};
+pub use output::{make_output_private, print, print_error, print_note, print_raw, write_error};
 pub use report::Output;
 
 /// The operator commands.

@@ -52,6 +52,26 @@ pub fn print_raw(text: &str) -> std::io::Result<()> {
     })
 }
 
+/// Call this before printing a secret. If the shell has redirected standard output to a regular
+/// file, only its owner can read that file from now on.
+pub fn make_output_private() {
+    #[cfg(unix)]
+    {
+        use std::{
+            fs::{File, Permissions},
+            os::{fd::AsFd, unix::fs::PermissionsExt},
+        };
+        let Ok(file) = std::io::stdout().as_fd().try_clone_to_owned().map(File::from) else {
+            return;
+        };
+        if file.metadata().is_ok_and(|metadata| metadata.is_file())
+            && let Err(e) = file.set_permissions(Permissions::from_mode(0o600))
+        {
+            print_error(&format!("warning: other users may be able to read the output file: {e}"));
+        }
+    }
+}
+
 /// Prints a value in one line, and fails as [`print_raw`] does.
 pub fn print_json_line(value: &impl serde::Serialize) -> std::io::Result<()> {
     print_raw(&printable_json(&serde_json::to_string(value)?))

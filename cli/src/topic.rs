@@ -2,14 +2,14 @@
 
 use crate::{
     api::{Api, Exit, Failure, parse},
-    lag,
-    output::{count, print, table},
-    question::warn,
+    group_list, lag,
+    output::{count, print, print_error, table},
+    question::{confirm, warn},
     report::{declined, done},
     text::printable,
 };
 use baton_api_types::{
-    GroupLagSummary, PartitionStatus, TopicRequest, TopicStatus, TopicView, Whoami,
+    GroupLagSummary, OffsetsResponse, PartitionStatus, TopicRequest, TopicStatus, TopicView, Whoami,
 };
 use baton_client::http::{Method, escape};
 use serde_json::{Value, json};
@@ -33,8 +33,8 @@ pub enum Command {
     },
     /// Delete a topic
     ///
-    /// Members that use it lose its partitions, so the command asks for confirmation if there are
-    /// any.
+    /// Members that use it lose its partitions, and all groups lose its offsets. A script needs
+    /// --yes if a group has such offsets.
     Delete {
         /// The topic name
         topic: String,
@@ -53,23 +53,45 @@ pub fn run(api: &Api, command: Command) -> Result<Exit, Failure> {
             let reply = api.call(Method::PUT, &path, Some(&TopicRequest { partitions }))?;
             done(api, &parse::<Value>(&reply)?, &format!("{topic} has {partitions} partitions"))
         }
-        Command::Delete { topic, yes } => {
-            let path = format!("/v1/topics/{}", escape(&topic));
-            let status: TopicStatus = api.get(&format!("{path}/status"))?;
-            let running = status.groups.into_iter().filter(|g| g.members > 0);
-            let users: Vec<String> = running.map(|g| g.group).collect();
-            let mut warning =
-                format!("this deletes the committed offsets of {topic} in all groups");
-            if !users.is_empty() {
-                warning += &format!("; members of {} use {topic}, and lose it", names(&users));
-            }
-            if !warn(&warning, &format!("Delete {topic}?"), yes)? {
-                return declined(api);
-            }
-            api.send(Method::DELETE, &path)?;
-            done(api, &json!({"topic": topic, "deleted": true}), &format!("deleted {topic}"))
+        Command::Delete { topic, yes } => delete(api, &topic, yes),
+    }
+}
+
+fn delete(api: &Api, topic: &str, yes: bool) -> Result<Exit, Failure> {
+    let path = format!("/v1/topics/{}", escape(topic));
+    let status: TopicStatus = api.get(&format!("{path}/status"))?;
+    let running = status.groups.iter().filter(|g| g.members > 0);
+    let users: Vec<String> = running.map(|g| g.group.clone()).collect();
+    let mut warning = format!("this deletes the committed offsets of {topic} in all groups");
+    if !users.is_empty() {
+        warning += &format!("; members of {} use {topic}, and lose it", names(&users));
+    }
+    let question = format!("Delete {topic}?");
+    let is_confirmed = if !yes && may_have_offsets(api, &status)? {
+        print_error(&warning);
+        confirm(&question)?
+    } else {
+        warn(&warning, &question, yes)?
+    };
+    if !is_confirmed {
+        return declined(api);
+    }
+    api.send(Method::DELETE, &path)?;
+    done(api, &json!({"topic": topic, "deleted": true}), &format!("deleted {topic}"))
+}
+
+/// Whether Baton stores offsets of the topic, or cannot tell because some groups are out of reach.
+fn may_have_offsets(api: &Api, status: &TopicStatus) -> Result<bool, Failure> {
+    let query = format!("/offsets?topic={}", escape(&status.topic));
+    // A group with a lag has its offsets in Kafka.
+    for user in status.groups.iter().filter(|g| g.total.is_none()) {
+        match api.get::<OffsetsResponse>(&group_list::path(&user.group, &query)) {
+            Ok(found) if !found.offsets.is_empty() => return Ok(true),
+            Err(e) if e.exit != Exit::NotFound => return Err(e),
+            _ => {}
         }
     }
+    Ok(!status.problems.is_empty())
 }
 
 /// At most three of the names: `billing, mail and 4 more`.

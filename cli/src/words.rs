@@ -41,6 +41,12 @@ const ACTIONS: &[(&str, &str)] = &[
          and add --force if it is complete.",
     ),
     (code::FORCE_REQUIRED, "Check the change with --dry-run, and add --force if it is intended."),
+    (
+        code::KEY_VALUE_DIFFERS,
+        "Run `baton keys add GROUP KEY --value VALUE` for just these keys: with --force to continue \
+         at the old offset, or with --restore=false to start fresh.",
+    ),
+    (code::KEY_NOT_RELEASED, "`baton group why GROUP` shows what the owner is doing."),
     (code::MEMBER_MAY_BE_ALIVE, "Confirm that the process has exited, then try again."),
     (code::NON_EMPTY_GROUP, "Stop all members of the group first."),
     (code::GROUP_DRAINING, "Wait, or add --force if you are sure that those members are dead."),

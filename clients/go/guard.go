@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"baton/internal/clock"
 	"baton/internal/hook"
@@ -158,6 +159,10 @@ func (g *Guard) Commit(ctx context.Context, offset int64) error {
 // CommitWithMetadata is like [Guard.Commit], and stores up to 4,096 bytes of text with the offset.
 // A commit without metadata clears the stored text.
 func (g *Guard) CommitWithMetadata(ctx context.Context, offset int64, metadata string) error {
+	// Commits share a request, which one malformed value would fail for all of them.
+	if err := checkCommit(offset, metadata); err != nil {
+		return err
+	}
 	detached, cancel := context.WithDeadline(context.WithoutCancel(ctx), offsetDeadline(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() {
@@ -169,6 +174,20 @@ func (g *Guard) CommitWithMetadata(ctx context.Context, offset int64, metadata s
 		return cause
 	}
 	return g.owner.Commit(detached, g.place, g.token, offset, metadata)
+}
+
+// checkCommit refuses what the server refuses from any member.
+func checkCommit(offset int64, metadata string) error {
+	const metadataMax = 4_096
+	switch {
+	case offset < 0:
+		return &Error{Code: "INVALID_OFFSET", Message: "an offset must not be negative"}
+	case len(metadata) > metadataMax:
+		return &Error{Code: "OFFSET_METADATA_TOO_LARGE", Message: "metadata must not exceed 4,096 bytes"}
+	case !utf8.ValidString(metadata):
+		return &Error{Code: "INVALID_FIELD", Message: "metadata must be UTF-8"}
+	}
+	return nil
 }
 
 // Committed returns the offset that was committed last, by this owner or an earlier one.

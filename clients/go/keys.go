@@ -33,8 +33,8 @@ type Keys struct {
 // A KeySpec is a key with its details. An existing key keeps those that have their zero value.
 type KeySpec struct {
 	Key string `json:"key"`
-	// Value is configuration for the key's owner: at most 1 KiB, and no secret. A new value restarts
-	// the key, and an empty one removes the value.
+	// Value is configuration for the key's owner: at most 1 KiB. A new value restarts the key,
+	// and an empty one removes the value.
 	Value *string `json:"value,omitempty"`
 	// Pool restricts the key to the members that serve it. A new key is in the pool "default".
 	Pool   string `json:"pool,omitempty"`
@@ -58,6 +58,9 @@ type KeysChange struct {
 	// Moved are existing keys whose pool has changed.
 	Moved      []string `json:"moved"`
 	MovedCount int      `json:"moved_count"`
+	// Restored are added keys that got back what they had when they were removed.
+	Restored      []string `json:"-"`
+	RestoredCount int      `json:"-"`
 }
 
 // A KeyInfo is a key with its owner.
@@ -72,6 +75,8 @@ type KeyInfo struct {
 	// Offset is nil if none is committed.
 	Offset *int64 `json:"offset"`
 	Value  string `json:"value"`
+	// ValueMasked is set if a credential in Value is masked, because the caller may not join the group.
+	ValueMasked bool `json:"value_masked"`
 	// Pool is empty for the default pool.
 	Pool string `json:"pool"`
 }
@@ -87,7 +92,7 @@ func NewKeys(group string, connection Connection) (*Keys, error) {
 
 // WithRestore returns a Keys that shares k's connections. By default, a key that is added within a
 // day of its removal gets its offset, value, pool, weight and suspension back. With false, it
-// starts fresh.
+// starts fresh once its last owner has released it.
 func (k *Keys) WithRestore(restore bool) *Keys {
 	changed := *k
 	changed.restore = restore
@@ -136,7 +141,8 @@ func (k *Keys) Replace(ctx context.Context, names []string, force bool) (KeysCha
 }
 
 // AddSpecs is like [Keys.Add], and sets values, pools and weights. Moving a working key to a pool
-// without members needs force.
+// without members needs force. So does restoring a key with another value, if it has an offset or an
+// owner.
 func (k *Keys) AddSpecs(ctx context.Context, keys []KeySpec, force bool) (KeysChange, error) {
 	return k.changeSpecs(ctx, http.MethodPatch, "add", keys, force)
 }
@@ -180,10 +186,10 @@ func (k *Keys) List(ctx context.Context) ([]KeyInfo, error) {
 	}
 }
 
-func (k *Keys) change(ctx context.Context, method, query string, body any, names []string) (change KeysChange, err error) {
+func (k *Keys) change(ctx context.Context, method, query string, body any, names []string) (KeysChange, error) {
 	for _, name := range names {
 		if err := checkName("a key", name); err != nil {
-			return change, err
+			return KeysChange{}, err
 		}
 	}
 	attempt := keysAttempt + time.Duration(len(names))*keysAttemptPerName
@@ -191,7 +197,19 @@ func (k *Keys) change(ctx context.Context, method, query string, body any, names
 	defer cancel()
 	k.client.FollowMajority()
 	r := transport.Request{Method: method, Path: k.groupPath + "/keys" + query, Body: body, Timeout: attempt}
-	err = errorOf(k.client.Change(ctx, k.groupPath+"/tickets", r, &change))
+	var response struct {
+		KeysChange
+		Restored struct {
+			Count int
+			Keys  []struct{ Key string }
+		}
+	}
+	err := errorOf(k.client.Change(ctx, k.groupPath+"/tickets", r, &response))
+	change := response.KeysChange
+	change.RestoredCount = response.Restored.Count
+	for _, restored := range response.Restored.Keys {
+		change.Restored = append(change.Restored, restored.Key)
+	}
 	return change, err
 }
 

@@ -8,14 +8,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	"unicode/utf8"
 
 	"baton/internal/hook"
 	"baton/internal/transport"
 )
 
 const (
-	metadataMax = 4_096
 	// batchBytes is half of the server's limit for a body.
 	batchBytes = 512 << 10
 	// batchCommits take the server only a fraction of an attempt's time.
@@ -77,13 +75,6 @@ func (o *offsets) identify(memberID, incarnation string) {
 
 // Commit stores an offset under a token.
 func (o *offsets) Commit(ctx context.Context, p hook.Place, token, offset int64, metadata string) error {
-	// Commits share a request, which one malformed value would fail for all of them.
-	if len(metadata) > metadataMax {
-		return &Error{Code: "OFFSET_METADATA_TOO_LARGE", Message: "metadata must not exceed 4,096 bytes"}
-	}
-	if !utf8.ValidString(metadata) {
-		return &Error{Code: "INVALID_FIELD", Message: "metadata must be UTF-8"}
-	}
 	commit := offsetEntry{Topic: p.Topic, Partition: p.Partition, Token: token, Offset: &offset, Metadata: metadata}
 	switch result, err := o.commits.do(ctx, commit); {
 	case err != nil:

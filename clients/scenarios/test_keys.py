@@ -13,6 +13,7 @@ from cluster import SecureServer, Server
 from ingress import TICKET, Answer, Ingress, Request
 from libraries import IS_SOAK
 from processes import Process
+from testkit import wait_until
 
 Change = Callable[..., Process]
 METHODS = ["add", "remove", "replace"]
@@ -120,6 +121,54 @@ def test_a_key_that_returns_is_restored_unless_it_is_to_start_fresh(
         key = server.get(f"/v1/groups/{group}/keys")["items"][0]
         expected = (None, 1, False) if "fresh" in call else (7, 3, True)
         assert (key["offset"], key["weight"], "suspended" in key) == expected, call
+    for request, *restored in process.wait_for("restored", len(calls)):
+        assert restored == (["0"] if request.endswith(":fresh") else ["1", "acme"])
+
+
+def join_and_commit(server: Server, group: str) -> Callable[[], object]:
+    """A member without heartbeats owns acme at the offset 7. Returns a function that leaves."""
+    path, incarnation = f"/v1/groups/{group}", "1" * 32
+    assert server.call("PATCH", f"{path}/config", {"consumer.session.timeout.ms": 600_000})
+    server.change_keys(group, add=[{"key": "acme"}, {"key": "bolt"}])
+    assert server.call("PUT", f"{path}/offsets", {"offsets": [{"key": "acme", "offset": 7}]})
+    join = {"incarnation": incarnation, "member_epoch": 0, "keys": True}
+    revision = server.call("POST", f"{path}/members/m/heartbeat", join)["assignment_revision"]
+    query = f"incarnation={incarnation}&assignment_revision={revision}"
+    return lambda: server.call("DELETE", f"{path}/members/m?{query}")
+
+
+def test_a_fresh_start_waits_for_the_release_and_spares_a_key_that_was_not_removed(
+    server: Server, change: Change, name: str
+) -> None:
+    calls = ["add", "replace", "add:fresh", "replace:fresh"]
+    groups = {
+        f"{name}-{state}-{number}": call
+        for state in ("running", "stopping")
+        for number, call in enumerate(calls)
+    }
+    leaves = [join_and_commit(server, group) for group in groups]
+    for group in groups:
+        if "-stopping-" in group:
+            server.change_keys(group, remove=["acme"])
+    waiting = {group for group, call in groups.items() if "-stopping-" in group and "fresh" in call}
+    attempts = dict.fromkeys(groups, 0)
+
+    def count_attempt(request: Request) -> None:
+        if "/keys" in request.path:
+            attempts[request.path.split("/")[3]] += 1
+
+    with Ingress(server.address) as ingress:
+        ingress.intercept = count_attempt
+        process = change((f"{g}:{call}" for g, call in groups.items()), BATON_SERVERS=ingress.url)
+        outcomes(process, len(groups) - len(waiting))
+        wait_until(lambda: all(attempts[group] > 1 for group in waiting))
+        assert not any(has_acme(server, group) for group in waiting)
+        for leave in leaves:
+            leave()
+        assert set(outcomes(process, len(groups)).values()) == {"ok"}
+    for group in groups:
+        key = server.get(f"/v1/groups/{group}/keys")["items"][0]
+        assert (key["key"], key["offset"]) == ("acme", None if group in waiting else 7), group
 
 
 def has_acme(server: Server, group: str) -> bool:

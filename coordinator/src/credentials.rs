@@ -1,7 +1,8 @@
-//! Masks credentials in the error texts that workers send.
+//! Masks credentials in the error texts that workers send, and in the values of keys.
 //!
-//! The HTTP API and the Kafka gateway call [`mask`] before a text becomes part of a command, so no
-//! other node, log or disk receives the original. Patterns cannot find every secret.
+//! The HTTP API and the Kafka gateway call [`mask`] before an error text becomes part of a command,
+//! so no other node, log or disk receives the original. A value is stored whole, and masked for
+//! callers who may not join its group. Patterns cannot find every secret.
 
 use regex::{Captures, Regex};
 use std::borrow::Cow;
@@ -19,6 +20,10 @@ const QUOTE: &str = r#"\\*["']"#;
 thread_local! {
     /// A regex keeps caches. Shared between threads, they would let one simulation affect another.
     static PATTERNS: Vec<Regex> = compile_patterns();
+    /// The masks that [`PATTERNS`] miss, because they recognize these secrets by their characters.
+    static BARE_MASK: Regex =
+        Regex::new(&format!(r"(?:(?i-u:bearer +|baton_)|{TOKEN}:\s*)\*{{3}}|://[^\s/:@\[]*:\*{{3}}$"))
+            .expect("a valid pattern");
 }
 
 /// Each pattern captures the secret in its only group. They apply in this order.
@@ -55,6 +60,30 @@ pub fn mask(mut text: String) -> String {
         }
     });
     text
+}
+
+/// Whether `text` is what [`mask`] makes of `original`, and differs from it.
+pub fn is_mask_of(text: &str, original: &str) -> bool {
+    text != original && text.contains('*') && mask(original.into()) == text
+}
+
+/// Whether the text has a credential that consists only of asterisks.
+pub fn has_masked_secret(text: &str) -> bool {
+    let finds_mask =
+        |pattern: &Regex| pattern.captures_iter(text).any(|found| is_masked_secret(&found[1]));
+    text.contains('*')
+        && (PATTERNS.with(|patterns| patterns.iter().any(finds_mask))
+            || BARE_MASK.with(|pattern| pattern.is_match(text)))
+}
+
+/// A mask replaces the quotes around a secret too. A pattern then captures the following text along
+/// with it, as in `Pwd=***;Port=1`.
+fn is_masked_secret(secret: &str) -> bool {
+    let secret = secret.trim_start_matches(['"', '\'', '{']);
+    let rest = secret.trim_start_matches('*');
+    let is_delimiter = |c: char| c.is_whitespace() || r#",;&)]}"'\"#.contains(c);
+    secret.starts_with('*') && rest.is_empty()
+        || secret.starts_with("***") && rest.starts_with(is_delimiter)
 }
 
 fn hide_secret(found: &Captures) -> String {
@@ -97,6 +126,18 @@ mod tests {
             (&format!("used baton_{}", "a1".repeat(32)), "used baton_***"),
         ] {
             assert_eq!(mask(text.into()), masked);
+            assert!(is_mask_of(masked, text) && has_masked_secret(masked), "{masked}");
+            assert!(!has_masked_secret(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_credential_without_other_characters_is_a_mask() {
+        for text in ["rtsp://ann:********@door/live", r#"{"password": "***"}"#, "pwd='****' a=b"] {
+            assert!(has_masked_secret(text), "{text}");
+        }
+        for text in ["rtsp://ann:*s3cret*@door", "password=***x", "tcp://host:*", "*/5 * * * *"] {
+            assert!(!has_masked_secret(text), "{text}");
         }
     }
 

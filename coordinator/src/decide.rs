@@ -21,6 +21,7 @@
 //! | `crashes` | which keys are blamed for a crash |
 //! | `request_limits` | which requests are too large, or have invalid names |
 //! | `removed_keys` | how long a removed key can be restored |
+//! | `returning_keys` | when a removed key may not return yet, or not with another value |
 //! | `offsets`, `retention` | how offsets are stored, read and deleted, and when they expire |
 //! | `target` | new target assignments |
 //! | `metadata` | changed topics and settings |
@@ -61,6 +62,7 @@ mod removal;
 mod removed_keys;
 mod request_limits;
 mod retention;
+mod returning_keys;
 mod sessions;
 mod streams;
 mod subscription;

@@ -61,8 +61,8 @@ pub use messages::{
     peer::{NodeChange, NodeChangeStatus},
     queries::{Event, FoundKeys, GroupInfo, GroupPage, GroupRead, KeySearch, RoutesQuery},
     status::{
-        ClusterNode, ClusterProblem, ClusterStatus, NodeProfile, PrincipalsInUse, ShardStatus,
-        Sickness, Usage, ZoneTolerance,
+        ClusterNode, ClusterProblem, ClusterStatus, NodeProfile, PrincipalsInUse, ProblemSource,
+        ShardStatus, Sickness, Usage, ZoneTolerance,
     },
 };
 pub use pacer::{Deferrable, Overloaded, Pacer, TURN_WAIT};

@@ -8,7 +8,7 @@ use crate::{
     messages::{
         peer::{NodeChange, NodeChangeStatus, PeerRequest},
         queries::{FoundKeys, GroupInfo, GroupPage, GroupRead, KeySearch, RoutesQuery},
-        status::{ClusterProblem, ClusterStatus, NodeProfile},
+        status::{ClusterProblem, ClusterStatus, NodeProfile, ProblemSource},
     },
     metrics::NodeMetrics,
     raft_group::{META, RaftGroup},
@@ -215,9 +215,9 @@ impl Node {
     }
 
     /// Sets the problems outside Baton that keep groups from working, as seen by this node. All
-    /// nodes show them in the cluster view.
-    pub fn set_problems(&self, problems: Vec<ClusterProblem>) {
-        *lock(&self.0.problems) = problems;
+    /// nodes show them in the cluster view. They replace the earlier ones from the same source.
+    pub fn set_problems(&self, source: ProblemSource, problems: Vec<ClusterProblem>) {
+        lock(&self.0.problems).insert(source, problems);
     }
 
     /// Notes that a broker of the upstream has just answered a request in this time.

@@ -34,7 +34,7 @@ mod version_1;
 pub use budget::{BudgetError, Claim, RequestBudget, UNCOUNTED_MAX, grow_buffer};
 pub use certificates::{Expiration, is_refused_certificate};
 pub use principals::{
-    AuthenticationError, Authenticator, Groups, Principal, Role, new_token, principal_hash,
+    AuthenticationError, Authenticator, Groups, ONLY, Principal, Role, new_token, principal_hash,
     principal_line,
 };
 pub use reload::{Reloaded, SETTLED_AFTER};

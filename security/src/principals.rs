@@ -131,15 +131,6 @@ impl Principal {
         is_possible.then_some(Principal { is_limited: false, ..self })
     }
 
-    /// The second meaning of a member's line with [`ONLY`]. In lines that Baton 0.4 or earlier has
-    /// stored, that text is part of the first prefix, and those tokens must keep their access. The
-    /// token's hash selects the meaning.
-    fn as_limited_member(&self) -> Option<Principal> {
-        let groups = self.groups.to_string().strip_prefix(ONLY)?.parse().ok()?;
-        let is_limited = self.role == Role::Member && groups != Groups::All;
-        is_limited.then(|| Principal { groups, is_limited, ..self.clone() })
-    }
-
     /// The groups that the principal may read.
     pub fn visible_groups(&self) -> &Groups {
         if self.is_limited { &self.groups } else { &Groups::All }
@@ -178,13 +169,13 @@ impl Principal {
 }
 
 const EVERYONE: &str = "*";
-/// Precedes the groups of a token that was created with a limit.
-const ONLY: &str = "only:";
+/// Precedes groups that limit a member's reads too. Other roles are limited even without it.
+pub const ONLY: &str = "only:";
 
 #[derive(Clone, Debug)]
 enum Credential {
     /// The SHA-256 hash of a token. Tokens are random, so they need neither salt nor a slow hash.
-    /// `is_marked`: the line has [`ONLY`], which is part of the hash.
+    /// `is_marked`: the line has [`ONLY`], which is part of the hash unless it was added by hand.
     Token { hash: [u8; 32], is_marked: bool },
     /// A certificate of the CA with the name of the principal as a DNS name.
     Certificate,
@@ -252,6 +243,13 @@ impl Authenticator {
         if self.principals.get().is_empty() { Err(no_principal(&name)) } else { Ok(()) }
     }
 
+    /// The names of the members that have prefixes, but can read all groups.
+    pub fn members_reading_all(&self) -> BTreeSet<String> {
+        let principals = self.principals.get();
+        let unlimited = principals.iter().filter(|(p, _)| p.groups != Groups::All && !p.is_limited);
+        unlimited.map(|(p, _)| p.name.clone()).collect()
+    }
+
     /// A hash of the principals in use. It ignores comments, spacing and the order of lines.
     pub fn digest(&self) -> u64 {
         let principals = self.principals.get();
@@ -290,7 +288,7 @@ impl Authenticator {
             let (plain, marked) = (token_hash(token, false), token_hash(token, true));
             return find(&|_, credential| {
                 let Credential::Token { hash, is_marked } = credential else { return false };
-                hash.ct_eq(if *is_marked { &marked } else { &plain }).into()
+                bool::from(hash.ct_eq(&plain)) || *is_marked && bool::from(hash.ct_eq(&marked))
             })
             .ok_or(AuthenticationError::Token);
         }
@@ -349,9 +347,10 @@ pub fn principal_line(principal: &Principal, token: &str) -> String {
 }
 
 fn format_line(principal: &Principal, credential: &Credential) -> String {
-    let Principal { name, role, groups, .. } = principal;
-    let mark =
-        if matches!(credential, Credential::Token { is_marked: true, .. }) { ONLY } else { "" };
+    let Principal { name, role, groups, is_limited } = principal;
+    let is_marked = matches!(credential, Credential::Token { is_marked: true, .. })
+        || *role == Role::Member && *is_limited;
+    let mark = if is_marked { ONLY } else { "" };
     let credential = match credential {
         Credential::Token { hash, .. } => format!("sha256:{}", hex::encode(hash)),
         Credential::Certificate => "certificate".into(),
@@ -361,19 +360,10 @@ fn format_line(principal: &Principal, credential: &Credential) -> String {
 }
 
 fn parse(text: &str) -> Result<Principals, String> {
-    let mut principals = Vec::new();
-    for (number, line) in content_lines(text) {
-        let (principal, credential) =
-            parse_line(line).map_err(|e| format!("line {number}: {e}"))?;
-        if let (Some(limited), Credential::Token { hash, .. }) =
-            (principal.as_limited_member(), &credential)
-        {
-            principals
-                .push((Arc::new(limited), Credential::Token { hash: *hash, is_marked: true }));
-        }
-        principals.push((principal, credential));
-    }
-    Ok(principals)
+    let lines = content_lines(text);
+    lines
+        .map(|(number, line)| parse_line(line).map_err(|e| format!("line {number}: {e}")))
+        .collect()
 }
 
 fn parse_line(line: &str) -> Result<(Arc<Principal>, Credential), String> {
@@ -387,19 +377,20 @@ fn parse_line(line: &str) -> Result<(Arc<Principal>, Credential), String> {
         return Err("expected: name role groups credential".into());
     };
     let role = role.parse()?;
-    let limit = groups.strip_prefix(ONLY).filter(|_| role != Role::Member);
-    let groups = limit.unwrap_or(groups).parse()?;
+    // People also write the mark before each prefix, or before a later one.
+    let is_marked = groups.split(',').any(|prefix| prefix.starts_with(ONLY));
+    let prefixes = groups.split(',').map(|prefix| prefix.strip_prefix(ONLY).unwrap_or(prefix));
+    let groups = prefixes.collect::<Vec<_>>().join(",").parse()?;
     let credential = match credential.strip_prefix("sha256:") {
         Some(hash) => Credential::Token {
             hash: parse_hash(hash).ok_or("a hash has 64 hexadecimal digits after sha256:")?,
-            is_marked: limit.is_some(),
+            is_marked,
         },
         None if credential == "certificate" => Credential::Certificate,
         None if credential == "kafka" => Credential::Kafka,
         None => return Err("the credential must be sha256:HASH, certificate or kafka".into()),
     };
-    // A member's reads are limited only by the second meaning of its line.
-    let is_limited = role != Role::Member && groups != Groups::All;
+    let is_limited = (is_marked || role != Role::Member) && groups != Groups::All;
     let principal = match credential {
         Credential::Kafka if name == EVERYONE => {
             Principal { name: name.into(), role, groups, is_limited }

@@ -7,11 +7,11 @@ use crate::{
     serve::{Addresses, Options},
     settings::doubt,
 };
-use baton_security::ClusterSecret;
+use baton_security::{ClusterSecret, ONLY};
 
 /// Problems and warnings, for the log of a node that starts.
 pub fn findings(options: &Options, security: &Security, addresses: &Addresses) -> Vec<String> {
-    [problems(options, security, addresses), warnings(options)].concat()
+    [problems(options, security, addresses), warnings(options, security, addresses)].concat()
 }
 
 /// What is wrong with settings that each have a valid form.
@@ -41,18 +41,34 @@ fn certificate(options: &Options, security: &Security, addresses: &Addresses) ->
     checked.err().map(|e| e.to_string())
 }
 
-/// Secrets and passwords that may not be what their author thinks.
-fn warnings(options: &Options) -> Vec<String> {
+/// Secrets, passwords and access that may not be what their author thinks.
+pub fn warnings(options: &Options, security: &Security, addresses: &Addresses) -> Vec<String> {
     let secret = options.secret_file.iter().filter_map(|file| {
         let why = ClusterSecret::doubt(&std::fs::read(file).ok()?)?;
         Some(format!("--secret-file {} {why}. Use the same bytes on all nodes", file.display()))
     });
-    secret.chain(kafka::doubts(&options.kafka)).collect()
+    let open = addresses.open_listeners.iter().cloned();
+    secret
+        .chain(kafka::doubts(&options.kafka))
+        .chain(open)
+        .chain(unlimited_reads(security))
+        .collect()
+}
+
+fn unlimited_reads(security: &Security) -> Option<String> {
+    let names = Vec::from_iter(security.authenticator.as_ref()?.members_reading_all());
+    (!names.is_empty()).then(|| {
+        format!(
+            "these members have prefixes, but can read all groups: {}. To limit their reads, write \
+             {ONLY} before their prefixes. Do that only after `baton upgrade finish`, because a node \
+             of version 0.9 would end their leases",
+            names.join(", ")
+        )
+    })
 }
 
 /// Prints the result of `baton config check` for settings without errors.
-pub fn report(source: &str, options: &Options, output: baton_cli::Output) {
-    let warnings = warnings(options);
+pub fn report(source: &str, warnings: &[String], output: baton_cli::Output) {
     let lines = warnings.iter().map(|warning| format!("warning: {warning}\n"));
     let text = format!("{}{source}: no errors", lines.collect::<String>());
     output.print(&serde_json::json!({"source": source, "warnings": warnings}), &text);

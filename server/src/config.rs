@@ -151,7 +151,10 @@ fn parse(text: &str) -> Result<Values, Vec<String>> {
 /// What is unusual in a line that is no TOML.
 fn hint(line: &str) -> &'static str {
     let value = line.split_once('=').map_or("", |(_, value)| value.trim());
-    if line.contains(['“', '”', '„', '‘', '’']) {
+    if line.trim_start().trim_start_matches("export ").starts_with("BATON_") {
+        ". This is an environment file, but --config takes TOML. To check it, run `systemd-run \
+         --pipe --wait -p EnvironmentFile=FILE baton config check`"
+    } else if line.contains(['“', '”', '„', '‘', '’']) {
         ". It has typographic quotes: write \" instead"
     } else if value.starts_with(|c: char| c.is_alphanumeric() || "/.~".contains(c)) {
         ". Strings need quotes: name = \"value\""
@@ -219,8 +222,8 @@ pub fn check(Command::Check { config, output }: Command) -> Result<ExitCode> {
         .try_get_matches_from(["serve"])
         .and_then(|m| serve::Options::from_arg_matches(&m))
         .map_err(|e| anyhow!("{source}: {}", missing(&e)))?;
-    serve::check(&options).with_context(|| format!("error in {source}"))?;
-    crate::check::report(&source, &options, output);
+    let warnings = serve::check(&options).with_context(|| format!("error in {source}"))?;
+    crate::check::report(&source, &warnings, output);
     Ok(ExitCode::SUCCESS)
 }
 

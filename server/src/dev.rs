@@ -96,6 +96,12 @@ pub fn run(options: Options) -> Result<ExitCode> {
         node.command.extend(options.listen_all.then(|| "--insecure".into()));
         node.start()?;
     }
+    if options.listen_all && !options.secure {
+        baton_cli::print_error(
+            "warning: with --listen-all, anyone who reaches this machine has full access to the \
+             cluster; add --secure to require TLS and API tokens",
+        );
+    }
     let scheme = if options.secure { "https" } else { "http" };
     print_line(&format!("starting {} nodes; data and logs are in {}", nodes.len(), data.display()));
     for (node, address) in nodes.iter().zip(&ports.http) {

@@ -4,6 +4,8 @@
 //! forms a new cluster with the other initial nodes, declares the topics and settings, adds the
 //! keys and commits the offsets. Only then it creates the cluster, and groups are served.
 
+mod wait;
+
 use crate::{
     data_dir::write_new,
     settings::{self, Unit},
@@ -19,7 +21,7 @@ use baton_coordinator::{
         Request, Response,
     },
     types::{
-        config::{GroupConfig, Setting},
+        config::Setting,
         encoding::FeatureLevel,
         ids::{FencingToken, KeyName, Partition, TopicName},
         topics::{CounterFloors, Layout, MetaCommand, Metadata},
@@ -37,6 +39,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::task::JoinSet;
+use wait::Wait;
 
 #[derive(clap::Args, Debug)]
 pub struct Options {
@@ -91,7 +94,11 @@ pub fn run(options: Options) -> Result<ExitCode> {
         }
     })?;
     baton_cli::warn_of_deleted_topics(&summary);
-    let json = serde_json::json!({"topics": summary.topics.len(), "groups": summary.groups, "keys": summary.keys});
+    let wait = Wait::of(&summary);
+    let json = serde_json::json!({
+        "topics": summary.topics.len(), "groups": summary.groups, "keys": summary.keys,
+        "wait_ms": wait.length.as_millis() as u64, "wait_group": wait.group,
+    });
     output.print(
         &json,
         &format!(
@@ -100,14 +107,15 @@ pub fn run(options: Options) -> Result<ExitCode> {
          2. Start the node with the lowest id on {}, and the others on empty data directories.\n   \
             All need the same --peers, and no --join.\n\n\
          The cluster assigns partitions {} s after that start, when the lost cluster's leases have \
-         expired. If a session timeout was raised above that after the backup, wait for the \
+         expired. {}\nIf a session timeout was raised above that after the backup, wait for the \
          difference before step 2.",
             file.display(),
             summary.topics.len(),
             summary.groups,
             summary.describe_keys(),
             data.display(),
-            longest_session(&summary).as_secs(),
+            wait.length.as_secs(),
+            wait.describe_cause(),
         ),
     );
     Ok(ExitCode::SUCCESS)
@@ -161,12 +169,6 @@ pub fn pending(data: &Path) -> Option<PathBuf> {
     Some(data.join(FILE_NAME)).filter(|path| path.exists())
 }
 
-/// How long a member of the lost cluster may still use its partitions.
-fn longest_session(summary: &Summary) -> Duration {
-    // Members that joined after the backup have at least the default.
-    Duration::from_millis(summary.session_timeout_ms.max(GroupConfig::default().session_timeout_ms))
-}
-
 /// The token floor that is stored beside a backup. Version 0.2 stores none.
 fn token_floor(backup: &Path) -> Result<u64> {
     let path = backup.with_file_name(FLOOR_FILE_NAME);
@@ -203,14 +205,14 @@ async fn restore(node: &Node, path: &Path, started: Instant) -> Result<()> {
         restore_metadata(node, path).await?;
         check_topics(&summary, &node.metadata())?;
         restore_groups(node, path, &summary).await?;
-        let left = longest_session(&summary).saturating_sub(started.elapsed());
+        let wait = Wait::of(&summary);
         tracing::info!(
             topics = summary.topics.len(),
             groups = summary.groups,
-            wait_s = left.as_secs(),
+            wait_s = wait.left(started).as_secs(),
             "backup restored, waiting for the lost cluster's leases to expire"
         );
-        tokio::time::sleep(left).await;
+        wait.run(node, started).await;
         let wall_us = node.wall_us().await;
         if CounterFloors::is_ahead(last_token, wall_us) {
             tracing::warn!(
@@ -366,7 +368,7 @@ type SentCommand = (Command, Option<String>);
 
 /// Adds the keys, commits their offsets by name, and restores their suspensions.
 fn key_commands(keys: Vec<BackupKey>) -> Vec<SentCommand> {
-    let mut change = KeysChange::default();
+    let mut change = KeysChange { is_from_backup: true, ..KeysChange::default() };
     let mut committed = Vec::new();
     let mut suspensions: BTreeMap<BackupSuspension, Vec<KeyName>> = BTreeMap::new();
     for BackupKey { key, weight, offset, suspended, value, pool } in keys {

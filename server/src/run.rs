@@ -59,7 +59,7 @@ pub struct Options {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     stop_timeout: Duration,
     /// Which processes get SIGTERM when the command must stop
-    #[arg(long, value_name = "SCOPE", value_enum, default_value = "group")]
+    #[arg(long, value_name = "SCOPE", value_enum, default_value = "command")]
     stop_scope: StopScope,
     /// Longest pause before a key's command is restarted, at most 30 minutes
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = max_backoff)]
@@ -98,11 +98,11 @@ pub struct Options {
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
 enum StopScope {
-    /// The command's whole process group at once
-    Group,
-    /// The command alone, then each process whose parent has exited; for a program that stops its
-    /// own children
+    /// The command alone, then each process whose parent has exited
     Command,
+    /// The command's whole process group at once; for a parent that neither exits nor stops its
+    /// children
+    Group,
 }
 
 /// Requires a unit, because a bare number could mean seconds or milliseconds.

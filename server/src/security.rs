@@ -6,8 +6,8 @@ use baton_api::{Readings, TakeReadings};
 use baton_cli::Output;
 use baton_kafka::GatewayConfig;
 use baton_security::{
-    Authenticator, ClusterSecret, Expiration, Groups, NodeTls, Principal, Role, SETTLED_AFTER,
-    TlsFiles, decode_text, encode_like, new_token, principal_line,
+    Authenticator, ClusterSecret, Expiration, Groups, NodeTls, ONLY, Principal, Role,
+    SETTLED_AFTER, TlsFiles, decode_text, encode_like, new_token, principal_line,
 };
 use std::{
     fs::OpenOptions,
@@ -171,7 +171,7 @@ pub struct NewToken {
     #[arg(long)]
     role: Role,
     /// Limit the token to groups with these prefixes
-    #[arg(long, value_name = "PREFIX,...", default_value = "*")]
+    #[arg(long, value_name = "PREFIX,...", default_value = "*", value_parser = token_groups)]
     groups: Groups,
     /// Limit a member to --groups for reading too; with false, it can read all groups, as a router
     /// may need to
@@ -185,6 +185,13 @@ pub struct NewToken {
     output: Output,
 }
 
+fn token_groups(text: &str) -> Result<Groups, String> {
+    if text.split(',').any(|prefix| prefix.starts_with(ONLY)) {
+        return Err(format!("omit {ONLY} here; the command writes it to the file by itself"));
+    }
+    text.parse()
+}
+
 pub fn token(TokenCommand::Create(new): TokenCommand) -> Result<ExitCode> {
     let mut principal =
         Principal::new(&new.name, new.role, new.groups).map_err(anyhow::Error::msg)?;
@@ -193,6 +200,7 @@ pub fn token(TokenCommand::Create(new): TokenCommand) -> Result<ExitCode> {
         principal = principal.allow_all_reads().ok_or_else(usage)?;
     }
     let token = create_token(&principal, &new.file)?;
+    baton_cli::make_output_private();
     let limit = match &principal.groups {
         Groups::All => String::new(),
         prefixes => format!(" for groups that start with {prefixes}"),
@@ -241,7 +249,7 @@ mod tests {
     use baton_security::test_ca::TestCa;
 
     /// Checks the options of a node that other machines can reach.
-    fn check(options: &[&str]) -> Result<(), String> {
+    fn check(options: &[&str]) -> Result<Vec<String>, String> {
         let node = ["baton", "serve", "--node-id", "1", "--data", "d", "--http", "0.0.0.0:7600"];
         let cluster = ["--advertise", "a:7600", "--peers", "1=127.0.0.1:7700"];
         let argv = node.iter().chain(&cluster).chain(options);
@@ -265,8 +273,10 @@ mod tests {
         let tls = ["--tls-cert", &cert, "--tls-key", &key];
         let both = [&tls[..], &["--principals", &principals]].concat();
 
-        assert_eq!(check(&both), Ok(()));
-        assert_eq!(check(&["--insecure"]), Ok(()));
+        assert_eq!(check(&both), Ok(vec![]));
+        assert_eq!(check(&[&both[..], &["--insecure"]].concat()), Ok(vec![]));
+        let warnings = check(&["--insecure"]).expect("allowed");
+        assert!(matches!(&warnings[..], [w] if w.contains("--http 0.0.0.0:7600")), "{warnings:?}");
         for (options, word) in [
             (&[][..], "--principals"),
             (&tls, "--principals"),

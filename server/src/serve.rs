@@ -52,7 +52,7 @@ pub fn run(options: Options) -> Result<ExitCode> {
     for problem in warning.into_iter().chain(check::findings(&options, &security, &addresses)) {
         tracing::warn!("{problem}");
     }
-    let Addresses { peer, advertise, secret } = addresses;
+    let Addresses { peer, advertise, secret, .. } = addresses;
     let gateway =
         kafka::gateway_config(&options.kafka, id, &security)?.map(|g| g.with_data(&options.data));
     let data = DataDir::open(dir, id, options.wal_segment_mib << 20, options.join)?;
@@ -158,17 +158,22 @@ struct Process {
 pub struct Addresses {
     pub peer: String,
     pub advertise: String,
+    /// What `--insecure` leaves unprotected.
+    pub open_listeners: Vec<String>,
     secret: ClusterSecret,
 }
 
-/// Finds the errors of options that fit each by itself, but not together.
-pub fn check(options: &Options) -> Result<()> {
+/// Finds the errors of options that fit each by itself, but not together. Returns the warnings.
+pub fn check(options: &Options) -> Result<Vec<String>> {
     settings::data_directory(&options.data, "node.json").map_err(Error::msg)?;
     let security = Security::open(&options.security)?;
     kafka::gateway_config(&options.kafka, options.node_id, &security)?;
     let addresses = addresses(options, &security)?;
     let problems = check::problems(options, &security, &addresses);
-    if problems.is_empty() { Ok(()) } else { bail!(problems.join("\n")) }
+    if !problems.is_empty() {
+        bail!(problems.join("\n"));
+    }
+    Ok(check::warnings(options, &security, &addresses))
 }
 
 fn addresses(options: &Options, security: &Security) -> Result<Addresses> {
@@ -178,20 +183,9 @@ fn addresses(options: &Options, security: &Security) -> Result<Addresses> {
         (None, Some(own)) => own.clone(),
         (None, None) => bail!("--peers does not contain node {id}; add it, or set --peer"),
     };
-    if !options.insecure {
-        if !security.protects_clients() {
-            require_loopback("http", http, "set --tls-cert, --tls-key and --principals")?;
-        }
-        if !security.protects_peers() {
-            require_loopback("peer", &peer, "set --tls-cert, --tls-key and --tls-ca")?;
-        }
-        // With an account of Baton, clients must authenticate at the upstream too.
-        if let Some(kafka) = &options.kafka.kafka
-            && !(options.kafka.clients.has_tls(security)
-                && options.kafka.upstream_security.upstream_user.is_some())
-        {
-            require_loopback("kafka", kafka, "set --tls-cert, --tls-key and --upstream-user")?;
-        }
+    let open_listeners = open_listeners(options, security, &peer)?;
+    if let Some(listener) = open_listeners.first().filter(|_| !options.insecure) {
+        bail!("{listener}, use a loopback address, or add --insecure in a trusted network");
     }
     let advertise = match &options.advertise {
         Some(address) => address.clone(),
@@ -200,18 +194,31 @@ fn addresses(options: &Options, security: &Security) -> Result<Addresses> {
         }
         None => http.clone(),
     };
-    Ok(Addresses { secret: secret(options)?, peer, advertise })
+    Ok(Addresses { secret: secret(options)?, peer, advertise, open_listeners })
 }
 
-/// Refuses an unprotected address that other machines can reach. `remedy` protects it.
-fn require_loopback(option: &str, address: &str, remedy: &str) -> Result<()> {
-    if !resolve(option, address)?.iter().all(|a| a.ip().is_loopback()) {
-        bail!(
-            "--{option} {address} accepts connections from other machines without protection: \
-             {remedy}, use a loopback address, or add --insecure in a trusted network"
-        );
+/// Describes each unprotected address that other machines can reach, and how to protect it.
+fn open_listeners(options: &Options, security: &Security, peer: &str) -> Result<Vec<String>> {
+    // With an account of Baton, clients must authenticate at the upstream too.
+    let protects_kafka = options.kafka.clients.has_tls(security)
+        && options.kafka.upstream_security.upstream_user.is_some();
+    let listeners = [
+        ("http", Some(&*options.http), security.protects_clients(), "--principals"),
+        ("peer", Some(peer), security.protects_peers(), "--tls-ca"),
+        ("kafka", options.kafka.kafka.as_deref(), protects_kafka, "--upstream-user"),
+    ];
+    let mut open = Vec::new();
+    for (option, address, is_protected, authentication) in listeners {
+        if let Some(address) = address.filter(|_| !is_protected)
+            && !resolve(option, address)?.iter().all(|a| a.ip().is_loopback())
+        {
+            open.push(format!(
+                "--{option} {address} accepts connections from other machines without protection: \
+                 set --tls-cert, --tls-key and {authentication}"
+            ));
+        }
     }
-    Ok(())
+    Ok(open)
 }
 
 fn secret(options: &Options) -> Result<ClusterSecret> {

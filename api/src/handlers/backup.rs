@@ -100,11 +100,13 @@ fn topic_layout(l: &Layout) -> TopicLayout {
 /// The counters of a shard, and then the keys and offsets of its groups.
 pub fn shard_records(shard: u16, state: ShardState) -> impl Iterator<Item = BackupRecord> + Send {
     let groups = || state.groups.values();
+    let longest = state.groups.iter().map(|(id, g)| (longest_session(g), id)).max();
     let totals = BackupRecord::Shard {
         shard,
         last_token: state.last_token,
         group_epoch: groups().map(|g| g.epoch).max().unwrap_or(0),
-        session_timeout_ms: groups().map(|g| longest_session(g)).max().unwrap_or(0),
+        session_timeout_ms: longest.map_or(0, |(session_ms, _)| session_ms),
+        session_group: longest.map(|(_, id)| id.to_string()),
     };
     let of_groups = state.groups.into_iter().flat_map(|(id, g)| {
         let offsets = offset_records(id.clone(), g.clone());

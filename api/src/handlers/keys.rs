@@ -18,12 +18,16 @@ use baton_api_types::*;
 use baton_coordinator::{
     command::{self as core, Command, GroupError, KeysChange, KeysCommand, Listing, Response},
     credentials::mask,
-    types::{ids::KeyName, names::check_id},
+    types::{
+        ids::{KeyName, KeyValue},
+        names::check_id,
+    },
 };
-use baton_node::{GroupRead, ITEM_BYTES, KEY_ITEM_BYTES, KeySearch, Replicas};
+use baton_node::{GroupRead, KEY_ITEM_BYTES, KeySearch, Replicas};
 
 pub async fn list<B: Backend>(
     State(node): State<B>,
+    caller: Caller,
     reader: Reader,
     InPath(group): InPath<String>,
     InQuery(q): InQuery<KeysQuery>,
@@ -34,7 +38,7 @@ pub async fn list<B: Backend>(
     let read = async move {
         let listing = if q.suspended { Listing::Suspended } else { Listing::All };
         let first = after.as_str().into();
-        let items = read(&node, group, prefix, first, limit + LOOKAHEAD, listing).await?;
+        let items = read(&caller, &node, group, prefix, first, limit + LOOKAHEAD, listing).await?;
         Payload::json(&page(items, |item| &item.view.key, &after, limit))
     };
     reader.respond(size, read).await
@@ -42,6 +46,7 @@ pub async fn list<B: Backend>(
 
 pub async fn list_removed<B: Backend>(
     State(node): State<B>,
+    caller: Caller,
     reader: Reader,
     InPath(group): InPath<String>,
     InQuery(q): InQuery<RemovedKeysQuery>,
@@ -49,16 +54,17 @@ pub async fn list_removed<B: Backend>(
     let (limit, after) = (page_size(q.limit), q.page.unwrap_or_default());
     let (prefix, first) = (q.prefix.unwrap_or_default(), after.as_str().into());
     let list = KeysCommand::ListRemoved { prefix, first, limit: (limit + LOOKAHEAD) as u32 };
+    let may_join = caller.may_join(&group);
     let read = async move {
         let Response::RemovedKeys(keys) =
             request_group(&node, group, Command::Keys(list), None).await?
         else {
             return Err(ApiError::unexpected_response());
         };
-        let items = keys.into_iter().map(removed_key).collect();
+        let items = keys.into_iter().map(|key| removed_key(key, may_join)).collect();
         Payload::json(&page(items, |item| &item.key, &after, limit))
     };
-    reader.respond(limit * ITEM_BYTES, read).await
+    reader.respond(limit * KEY_ITEM_BYTES, read).await
 }
 
 pub async fn search<B: Backend>(
@@ -96,16 +102,19 @@ fn page<T>(mut items: Vec<T>, name: fn(&T) -> &String, after: &str, limit: usize
 
 pub async fn get<B: Backend>(
     State(node): State<B>,
+    caller: Caller,
     InPath((group, key)): InPath<(String, String)>,
 ) -> Result<Json<KeyDetails>, ApiError> {
     check_id(&key).map_err(|detail| ApiError::invalid_field("key", detail))?;
     let name = KeyName::from(key.as_str());
-    let found = read(&node, group, String::new(), name.clone(), 1, Listing::All).await?.pop();
+    let found =
+        read(&caller, &node, group, String::new(), name.clone(), 1, Listing::All).await?.pop();
     let unknown = || BackendError::Group(GroupError::UnknownKey { key: name });
     Ok(Json(found.filter(|item| item.view.key == key).ok_or_else(unknown)?))
 }
 
 async fn read<B: Backend>(
+    caller: &Caller,
     node: &B,
     group: String,
     prefix: String,
@@ -114,8 +123,9 @@ async fn read<B: Backend>(
     listing: Listing,
 ) -> Result<Vec<KeyDetails>, ApiError> {
     let command = Command::Keys(KeysCommand::List { prefix, first, limit: limit as u32, listing });
+    let may_join = caller.may_join(&group);
     match request_group(node, group, command, None).await? {
-        Response::Keys(keys) => Ok(keys.into_iter().map(key_view).collect()),
+        Response::Keys(keys) => Ok(keys.into_iter().map(|key| key_view(key, may_join)).collect()),
         _ => Err(ApiError::unexpected_response()),
     }
 }
@@ -169,8 +179,9 @@ async fn change<B: Backend>(
     change: KeysChange,
 ) -> Result<Json<KeysChangeDetails>, ApiError> {
     let restores = change.restores;
+    let may_join = caller.may_join(&group);
     let v = send_audited(caller, node, group, change).await?;
-    let keys = v.returned.into_iter().map(removed_key).collect();
+    let keys = v.returned.into_iter().map(|key| removed_key(key, may_join)).collect();
     let returned = Some(RemovedKeys { count: v.returned_count, keys }).filter(|k| k.count > 0);
     let (restored, not_restored) = if restores { (returned, None) } else { (None, returned) };
     let names = |keys: Vec<KeyName>| keys.into_iter().map(String::from).collect();
@@ -182,6 +193,7 @@ async fn change<B: Backend>(
         removed_count: v.removed.count,
         reweighted: names(v.reweighted.first),
         reweighted_count: v.reweighted.count,
+        ..KeysChangeResponse::default()
     };
     Ok(Json(KeysChangeDetails {
         change,
@@ -196,6 +208,7 @@ async fn change<B: Backend>(
         moved: names(v.moved.first),
         moved_count: Some(v.moved.count).filter(|count| *count > 0),
         needs_force: v.needs_force,
+        unserved_pools: v.unserved_pools.into_iter().map(String::from).collect(),
     }))
 }
 
@@ -242,12 +255,30 @@ fn describe_for_audit(v: &core::KeysChangeView, restores: bool) -> Option<String
     texts.reduce(|all, text| format!("{all}; {text}"))
 }
 
-fn removed_key(v: core::RemovedKeyView) -> RemovedKey {
-    let core::RemovedKeyView { key, weight, offset, is_suspended, removed_at_ms } = v;
-    RemovedKey { key: key.into(), weight, offset, suspended: is_suspended, removed_at_ms }
+/// The value as the caller may see it, and whether that is masked.
+fn visible_value(value: Option<KeyValue>, may_join: bool) -> (Option<String>, bool) {
+    let Some(value) = value else { return (None, false) };
+    let shown = if may_join { value.to_string() } else { mask(value.to_string()) };
+    let is_masked = shown != value.as_str();
+    (Some(shown), is_masked)
 }
 
-fn key_view(v: core::KeyView) -> KeyDetails {
+fn removed_key(v: core::RemovedKeyView, may_join: bool) -> RemovedKey {
+    let (value, value_masked) = visible_value(v.value, may_join);
+    RemovedKey {
+        key: v.key.into(),
+        weight: v.weight,
+        offset: v.offset,
+        suspended: v.is_suspended,
+        removed_at_ms: v.removed_at_ms,
+        value,
+        value_masked,
+        pool: v.pool.map(String::from),
+    }
+}
+
+fn key_view(v: core::KeyView, may_join: bool) -> KeyDetails {
+    let (value, value_masked) = visible_value(v.value, may_join);
     let stall = v.stall.map(|stall| convert::health::stall(Some(v.key.to_string()), stall));
     let view = KeyView {
         key: v.key.into(),
@@ -263,7 +294,8 @@ fn key_view(v: core::KeyView) -> KeyDetails {
         view,
         stall,
         suspended: v.suspended.map(convert::health::suspension),
-        value: v.value.map(String::from),
+        value,
+        value_masked,
         pool: v.pool.map(String::from),
     }
 }

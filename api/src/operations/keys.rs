@@ -14,7 +14,8 @@ const RESTORE: Parameter = optional(
     "restore",
     Type::Boolean,
     "By default, keys that were removed within the last day get their offsets, weights, values, \
-     pools and suspensions back. With `false`, they start fresh.",
+     pools and suspensions back. With `false`, they start fresh, and the request fails with \
+     KEY_NOT_RELEASED while one of them still has an owner.",
 );
 const DRY_RUN: Parameter = optional("dry_run", Type::Boolean, "Only report what would change.");
 
@@ -81,7 +82,8 @@ impl<B: Backend> Operation<B> {
                 optional(
                     "force",
                     Type::Boolean,
-                    "Allow moving a key with an owner to a pool without members.",
+                    "Allow moving a key with an owner to a pool without members, and restoring a \
+                     key with another value.",
                 ),
                 DRY_RUN,
                 RESTORE,
@@ -100,8 +102,9 @@ impl<B: Backend> Operation<B> {
                 optional(
                     "force",
                     Type::Boolean,
-                    "Allow removing more than half of the keys or changing their values, and \
-                     moving a key with an owner to a pool without members.",
+                    "Allow removing more than half of the keys or changing their values, moving \
+                     a key with an owner to a pool without members, and restoring a key with \
+                     another value.",
                 ),
                 DRY_RUN,
                 RESTORE,

@@ -441,7 +441,8 @@ async fn a_backup_has_the_offsets_of_a_shard_and_the_topics() {
             shard: 3,
             last_token: 70,
             group_epoch: 9,
-            session_timeout_ms: 15_000
+            session_timeout_ms: 15_000,
+            session_group: Some(_),
         }
     ));
     let offsets: Vec<i64> = shard[1..]

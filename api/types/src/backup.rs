@@ -29,7 +29,15 @@ pub enum BackupRecord {
         cluster_id: String,
     },
     /// What groups of a shard have used at most. The offsets of these groups follow.
-    Shard { shard: u16, last_token: u64, group_epoch: i32, session_timeout_ms: u64 },
+    Shard {
+        shard: u16,
+        last_token: u64,
+        group_epoch: i32,
+        session_timeout_ms: u64,
+        /// A group that has this session timeout.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        session_group: Option<String>,
+    },
     /// Committed offsets of one group for one topic.
     Offsets { group: String, topic: String, topic_id: String, offsets: Vec<BackupOffset> },
     /// Keys of one group.

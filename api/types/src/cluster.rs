@@ -52,7 +52,7 @@ pub struct ClusterView {
     /// The shards, ordered by number.
     pub shards: Vec<ShardView>,
     /// Problems outside Baton that keep groups from working, for example in the upstream Kafka
-    /// cluster, as seen by any node.
+    /// cluster, as seen by any node. A restored cluster also says here how long it still waits.
     #[serde(default)]
     pub problems: Vec<ClusterProblem>,
 }

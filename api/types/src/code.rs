@@ -92,6 +92,13 @@ codes! {
     FORCE_REQUIRED 409 false
         "The change would restart most keys, or move a working key to a pool without members"
         "Check the values and pools. If they are right, retry with force=true."
+    KEY_VALUE_DIFFERS 409 false
+        "A removed key returns with another value"
+        "Add just these keys first: with force=true to continue at their offsets, or with \
+         restore=false to start fresh."
+    KEY_NOT_RELEASED 409 true
+        "A removed key cannot start fresh while it has an owner"
+        "Nothing was changed. Retry until the owner has released the key, or its lease has expired."
     FENCED_MEMBER_EPOCH 409 false
         "The member epoch is not valid"
         "Stop using all partitions, then join with member_epoch 0."

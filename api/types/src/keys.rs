@@ -1,4 +1,4 @@
-//! Requests and responses for the named keys of a group, and for routes.
+//! Requests and responses for the named keys of a group.
 
 use crate::{
     OwnerState, StallView, Suspension,
@@ -50,7 +50,8 @@ pub struct NewKey {
     pub weight: Option<u32>,
     /// Configuration for the key's owner, such as a URL: at most 1,024 bytes, without control
     /// characters other than tabs and line ends. A new value restarts the key, and an empty one
-    /// removes the value. Every reader of the group sees it, so it must not contain secrets.
+    /// removes the value. Callers who may not join the group see its credentials masked. The
+    /// masked form of the stored value changes nothing, and any other masked value is refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
     /// Only members that serve this pool get the key; `default` if never set. 1 to 249 letters,
@@ -128,8 +129,8 @@ pub struct KeysRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetKeysQuery {
-    /// Allows the request to remove more than half of the keys or to change their values, and to
-    /// move a key with an owner to a pool without members.
+    /// As in [`PatchKeysQuery`]. Also allows the request to remove more than half of the keys, or
+    /// to change their values.
     #[serde(default)]
     pub force: bool,
     /// Only reports what would change.
@@ -144,7 +145,8 @@ pub struct SetKeysQuery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PatchKeysQuery {
-    /// Allows the request to move a key with an owner to a pool without members.
+    /// Allows the request to move a key with an owner to a pool without members, and to restore a
+    /// key with another value.
     #[serde(default)]
     pub force: bool,
     /// Only reports what would change.
@@ -180,10 +182,16 @@ pub struct KeysChangeResponse {
     pub reweighted: Vec<String>,
     /// Number of existing keys whose weight changed.
     pub reweighted_count: u64,
+    /// The added keys that got back what they had when they were removed, up to the list limit.
+    // `baton-client` takes this field and the next from `KeysChangeDetails::restored`.
+    #[serde(skip)]
+    pub restored: Vec<String>,
+    /// Number of restored keys.
+    #[serde(skip)]
+    pub restored_count: u64,
 }
 
 /// The result of changing keys. Each list has at most 1,000 names.
-// `baton-client` exports `KeysChangeResponse`, so a new field there would break struct literals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "KeysChangeResponse"))]
@@ -202,7 +210,8 @@ pub struct KeysChangeDetails {
     /// True if the removed keys can be restored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub removed_kept: bool,
-    /// The added keys that were restored; absent if there are none.
+    /// The added keys that were restored, without the values and pools that the request has
+    /// replaced; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RemovedKeys>,
     /// The added keys that start fresh because of `restore=false`, with what they had; absent if
@@ -224,6 +233,9 @@ pub struct KeysChangeDetails {
     /// In a dry run, why the change would fail with FORCE_REQUIRED; absent if it would not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needs_force: Option<String>,
+    /// The pools of added keys that no member serves; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unserved_pools: Vec<String>,
 }
 
 /// Keys as they were when they were removed.
@@ -248,8 +260,18 @@ pub struct RemovedKey {
     pub offset: Option<i64>,
     /// True if the key was suspended.
     pub suspended: bool,
-    /// Time of the removal, as Unix time in milliseconds.
+    /// Time of the removal, as Unix time in milliseconds; 0 if it is unknown.
     pub removed_at_ms: u64,
+    /// The key's value; absent if it had none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// True if `value` has asterisks in the place of a credential, because the caller may not join
+    /// the group; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub value_masked: bool,
+    /// The key's pool; absent for the default pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
 }
 
 /// Query of `GET /v1/keys`.
@@ -330,7 +352,6 @@ pub struct KeyView {
 }
 
 /// A key with its owner.
-// `baton-client` exports `KeyView`, so a new field there would break struct literals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "KeyView"))]
@@ -346,102 +367,11 @@ pub struct KeyDetails {
     /// The key's value; absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
+    /// True if `value` has asterisks in the place of a credential, because the caller may not join
+    /// the group; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub value_masked: bool,
     /// The key's pool; absent for the default pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-}
-
-/// Query of `GET /v1/groups/{group}/routes`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RoutesQuery {
-    /// Routes for the partitions of this topic instead of the keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub topic: Option<String>,
-    /// Only the route of this key. With `topic`: of the partition that the key's hash selects.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hash: Option<KeyHash>,
-    /// The `revision` of the previous response.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub wait_ms: Option<u64>,
-}
-
-/// How a key selects a partition of a topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum KeyHash {
-    /// Matches the Java, kafka-python, kafkajs and franz-go producers.
-    #[default]
-    Murmur2,
-    /// Matches librdkafka's producers.
-    Crc32,
-}
-
-impl KeyHash {
-    /// The partition of a key in a topic with `partitions` partitions, 1 or more.
-    pub fn partition(self, key: &[u8], partitions: i32) -> i32 {
-        let hash = match self {
-            KeyHash::Murmur2 => murmur2(key) & 0x7fff_ffff,
-            KeyHash::Crc32 => crc32fast::hash(key),
-        };
-        (hash % partitions.max(1).unsigned_abs()) as i32
-    }
-}
-
-/// MurmurHash2 with the seed that Kafka uses.
-fn murmur2(bytes: &[u8]) -> u32 {
-    const M: u32 = 0x5bd1_e995;
-    let (words, tail) = bytes.as_chunks::<4>();
-    let mut hash = 0x9747_b28c ^ bytes.len() as u32;
-    for word in words {
-        let k = u32::from_le_bytes(*word).wrapping_mul(M);
-        hash = hash.wrapping_mul(M) ^ (k ^ k >> 24).wrapping_mul(M);
-    }
-    if !tail.is_empty() {
-        let rest = tail.iter().rev().fold(0, |rest, byte| rest << 8 | u32::from(*byte));
-        hash = (hash ^ rest).wrapping_mul(M);
-    }
-    hash = (hash ^ hash >> 13).wrapping_mul(M);
-    hash ^ hash >> 15
-}
-
-/// Where requests for keys or partitions go. A route can be stale, so the member that receives a
-/// request must check whether it is the owner.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RoutesResponse {
-    /// Value of `since` for the next request.
-    pub revision: u64,
-    /// True if `routes` replaces all earlier routes, which can happen at any request. False if it
-    /// has only the changes after `since`.
-    pub complete: bool,
-    /// A complete list has every key, or the partitions of the topic that have an owner.
-    pub routes: Vec<Route>,
-    /// Keys that were removed after `since`.
-    pub removed: Vec<String>,
-    /// Number of partitions of the topic; null for keys.
-    pub partitions: Option<i32>,
-}
-
-/// The member that works on a key or a partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Route {
-    /// Name of the key; absent for a partition of a topic.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<String>,
-    /// Number of the partition or the key.
-    pub partition: i32,
-    /// Null while no member works on it.
-    pub member_id: Option<String>,
-    /// The `address` that the member advertised; null if there is none.
-    pub address: Option<String>,
-    /// True while the key is suspended; absent otherwise.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub suspended: bool,
 }

@@ -3,6 +3,9 @@
 use crate::null_is_a_value;
 use serde::{Deserialize, Serialize};
 
+/// The name of [`GroupConfig::session_timeout_ms`].
+pub const SESSION_TIMEOUT_SETTING: &str = "consumer.session.timeout.ms";
+
 /// Response of `GET /v1/groups/{group}/config`. A group has settings even before it exists.
 // The response of an older server lacks the settings that are `Option`s.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

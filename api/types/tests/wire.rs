@@ -144,6 +144,7 @@ fn error_codes_are_unique_and_have_complete_texts() {
                         | code::STATE_BUDGET_EXCEEDED
                         | code::MEMBER_ID_IN_USE
                         | code::MEMBER_MAY_BE_ALIVE
+                        | code::KEY_NOT_RELEASED
                         | code::GROUP_DRAINING
                         | code::NON_EMPTY_GROUP
                         | code::GROUP_SUBSCRIBED_TO_TOPIC

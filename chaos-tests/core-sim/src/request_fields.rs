@@ -56,7 +56,7 @@ fields! {
     TicketOrder: valid_for_ms replaces;
     Drain: members racks draining;
     KeysChange: add remove replaces force dry_run suspend resume restores values pools
-        / skip reason suspended_at_ms;
+        / skip reason suspended_at_ms is_from_backup;
     // Only nodes set `streams`.
     ConsumerHeartbeat: version member made_id epoch instance_id rack rebalance_timeout_ms
         subscribed_topics subscribed_regex assignor owned is_after_loss ignores_leaves

@@ -1,13 +1,11 @@
 //! What a backup contains, and whether its records fit together.
 
 use super::{Error, Reader};
-use baton_api_types::BackupRecord;
+use baton_api_types::{BackupRecord, SESSION_TIMEOUT_SETTING};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
 };
-
-const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 
 /// The result of reading a whole backup.
 #[derive(Debug, Default)]
@@ -27,6 +25,8 @@ pub struct Summary {
     pub group_epoch: i32,
     /// The longest session timeout of any group.
     pub session_timeout_ms: u64,
+    /// A group that has it, if the backup names one.
+    pub session_group: Option<String>,
     /// The highest partition with an offset, by name and id of its topic.
     used: BTreeMap<(String, String), i32>,
     /// The list of topics is known to be whole.
@@ -55,14 +55,20 @@ impl Summary {
     /// Fails if the record contradicts the earlier ones.
     pub(super) fn add(&mut self, record: BackupRecord) -> Result<(), String> {
         match record {
-            BackupRecord::Shard { shard, last_token, group_epoch, session_timeout_ms } => {
+            BackupRecord::Shard {
+                shard,
+                last_token,
+                group_epoch,
+                session_timeout_ms,
+                session_group,
+            } => {
                 if shard != self.shards {
                     return Err(format!("has shard {shard}, not {}", self.shards));
                 }
                 self.shards += 1;
                 self.last_token = self.last_token.max(last_token);
                 self.group_epoch = self.group_epoch.max(group_epoch);
-                self.session_timeout_ms = self.session_timeout_ms.max(session_timeout_ms);
+                self.note_session(session_timeout_ms, session_group);
             }
             BackupRecord::Offsets { group, topic, topic_id, offsets } => {
                 self.groups += usize::from(group != self.last_group);
@@ -85,9 +91,10 @@ impl Summary {
                 }
                 self.topics.insert(key.0, (key.1, partitions));
             }
-            BackupRecord::Settings { settings, .. } => {
-                let changed = settings.get(SESSION_TIMEOUT).copied();
-                self.session_timeout_ms = self.session_timeout_ms.max(changed.unwrap_or(0));
+            BackupRecord::Settings { group, settings } => {
+                if let Some(session_ms) = settings.get(SESSION_TIMEOUT_SETTING) {
+                    self.note_session(*session_ms, Some(group));
+                }
                 self.settings.extend(settings.into_keys());
                 // Settings follow the last topic.
                 self.has_all_topics = true;
@@ -95,6 +102,13 @@ impl Summary {
             BackupRecord::Backup { .. } | BackupRecord::End { .. } => {}
         }
         Ok(())
+    }
+
+    fn note_session(&mut self, session_ms: u64, group: Option<String>) {
+        if (session_ms, group.is_some()) > (self.session_timeout_ms, self.session_group.is_some()) {
+            self.session_timeout_ms = session_ms;
+            self.session_group = group;
+        }
     }
 
     /// A sentence to append to a report; empty without keys.

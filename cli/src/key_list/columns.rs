@@ -1,12 +1,14 @@
 //! Chooses the columns of a table or a CSV file that have the keys and their details.
 
-use super::{KeyList, ListOptions};
+use super::{KeyList, ListOptions, cells::Cells};
 use baton_api_types::NewKey;
 
 #[derive(Clone)]
 pub struct Row {
     pub line: usize,
     pub cells: Vec<String>,
+    /// The row as a CSV file has it, with its quotes.
+    pub source: String,
 }
 
 /// The positions of the chosen columns.
@@ -85,26 +87,45 @@ impl Row {
         } else if self.cells[position].trim().is_empty() {
             Err(format!("line {line}: column {} is empty; fill it or delete the row", position + 1))
         } else {
-            list.add(line, self.to_key(columns)?)
+            let key = self.to_key(columns).map_err(|problem| format!("line {line}: {problem}"))?;
+            list.add(line, key)
+        }
+    }
+
+    /// Names the columns of this header that look like details of the keys, but are not chosen.
+    pub fn warn_of_ignored_columns(&self, list: &mut KeyList, columns: Columns) {
+        let Columns { key, value, pool, weight } = columns;
+        let chosen = [Some(key), value, pool, weight];
+        for (name, column) in [("value", value), ("pool", pool), ("weight", weight)] {
+            if column.is_none() && self.find(name).iter().any(|i| !chosen.contains(&Some(*i))) {
+                list.warnings.push(format!(
+                    "the column {name} is ignored; to use it, pass --{name}-column {name}"
+                ));
+            }
         }
     }
 
     fn to_key(&self, columns: Columns) -> Result<NewKey, String> {
-        let cell_or = |position: usize, default| match self.cells[position].trim() {
-            "" => default,
-            text => text,
+        let cell = |position: usize| self.cells[position].clone();
+        let cells = Cells {
+            key: cell(columns.key),
+            value: columns.value.map(|position| self.read_value(position)).transpose()?,
+            pool: columns.pool.map(cell),
+            weight: columns.weight.map(cell),
         };
-        let parse_weight = |position| {
-            let text = cell_or(position, "1");
-            text.parse().map_err(|_| {
-                format!("line {}: the weight {text:.40?} is not a whole number", self.line)
-            })
-        };
-        Ok(NewKey {
-            key: self.cells[columns.key].clone(),
-            weight: columns.weight.map(parse_weight).transpose()?,
-            value: columns.value.map(|position| self.cells[position].clone()),
-            pool: columns.pool.map(|position| cell_or(position, "default").into()),
-        })
+        cells.into_key()
+    }
+
+    /// The spaces around a value are padding, as in `acme, https://a`, unless they are in quotes.
+    fn read_value(&self, position: usize) -> Result<String, String> {
+        let cell = &self.cells[position];
+        let value = cell.trim();
+        if value == cell || self.source.contains(&format!("\"{}\"", cell.replace('"', "\"\""))) {
+            Ok(cell.clone())
+        } else if value.starts_with('"') {
+            Err("a space precedes the quote of the value; remove it".into())
+        } else {
+            Ok(value.into())
+        }
     }
 }

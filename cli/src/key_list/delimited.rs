@@ -35,7 +35,9 @@ pub fn read(text: &str, options: &ListOptions, list: &mut KeyList) -> Result<(),
     if titles > 0 {
         list.warnings.push(format!("skipped the rows above the header in line {}", first.line));
     }
-    if name.is_none() {
+    if name.is_some() {
+        first.warn_of_ignored_columns(list, columns);
+    } else {
         let (line, cell) = (first.line, &first.cells[columns.key]);
         let advice = format!(
             "If it is a header, pass --column {}; if not, pass --column {}",
@@ -82,7 +84,8 @@ fn split(text: &str, separator: u8) -> impl Iterator<Item = Result<Row, String>>
         let start = records.reader().position().clone();
         let record = records.next()?;
         let end = records.reader().position().byte();
-        let raw = &text.as_bytes()[start.byte() as usize..end as usize];
+        let source = &text[start.byte() as usize..end as usize];
+        let raw = source.as_bytes();
         let line = start.line() as usize + raw.iter().take_while(|b| **b == b'\n').count();
         let is_unbalanced = raw.iter().filter(|b| **b == b'"').count() % 2 == 1;
         Some(match record {
@@ -90,7 +93,11 @@ fn split(text: &str, separator: u8) -> impl Iterator<Item = Result<Row, String>>
             Ok(cells) if is_unbalanced && cells.as_slice().contains('\n') => {
                 Err(format!("line {line}: a quote is not closed"))
             }
-            Ok(cells) => Ok(Row { line, cells: cells.iter().map(String::from).collect() }),
+            Ok(cells) => Ok(Row {
+                line,
+                cells: cells.iter().map(String::from).collect(),
+                source: source.into(),
+            }),
             Err(e) => Err(format!("line {line}: {e}")),
         })
     });

@@ -76,7 +76,7 @@ impl Layout<'_> {
         };
         let bar = self.unbox(self.header).and_then(|h| h.chars().find(|c| BARS.contains(c)));
         let cells = text.split(|c| Some(c) == bar).map(|cell| cell.trim_matches(' ').into());
-        Ok(Row { line, cells: cells.collect() })
+        Ok(Row { line, cells: cells.collect(), source: String::new() })
     }
 }
 
@@ -89,6 +89,7 @@ pub fn read(text: &str, options: &ListOptions, list: &mut KeyList) -> Result<(),
     }
     let header = layout.split(layout.line, layout.header)?;
     let columns = header.select(options)?;
+    header.warn_of_ignored_columns(list, columns);
     let mut lines = (1..).zip(text.lines()).skip(layout.line + usize::from(layout.rule.is_some()));
     let mut rows = 0;
     for (line, text) in lines.by_ref() {

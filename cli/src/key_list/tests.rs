@@ -90,11 +90,6 @@ fn plain_lines_stay_literal() {
         ("acme\n\n#1 café/🦀\n  \nacme\n b \n", "", "1 name, the first in line 6"),
         ("acme\nCato, Inc.\n", "", ""),
         ("[eu] acme\n---\n(2 more)x\n", "", ""),
-        ("[\"eu\",1]\n[\"us\",2]\n", "", "JSON"),
-        ("1,acme\n2,bolt\n", "", "--format csv"),
-        ("1;acme\n2;bolt\n", "", "--format csv"),
-        ("acme\n\"Cato, Inc.\"\n", "", "--format csv"),
-        ("name\nacme\n", "", "--column"),
         ("1,acme\n2,bolt\n", "lines", ""),
         ("[\"acme\"]\n", "lines", ""),
         ("name\n----\nacme\n(1 row)\n", "lines", ""),
@@ -110,7 +105,12 @@ fn plain_lines_stay_literal() {
 fn a_damaged_or_ambiguous_list_is_refused_with_the_cause() {
     for (text, option, cause) in [
         ("[\"a\",\n\"b", "", "line 2: not a JSON array"),
-        ("[{\"name\": \"a\"}]", "", "not a JSON array of strings"),
+        ("[{\"name\": \"a\"}]", "", "item 1: the field \"name\" is unknown"),
+        ("[{\"key\": \"a\", \"state\": \"free\"}]", "", "keys list -o json"),
+        ("[{\"value\": \"a\"}]", "", "\"key\" is missing"),
+        ("[\"a\", null]", "", "item 2: the key is null"),
+        ("[1.5]", "", "neither a string nor an integer"),
+        ("[{\"key\": \"a\", \"pool\": \"e u\"}]", "", "item 1: the pool \"e u\" of \"a\""),
         ("[\"a\", \"b\\n\"]", "", "item 2"),
         (" a | b \n---+---\n 1 | 2\n", "", "--column"),
         (" a | b \n---+---\n 1 | 2 | 3\n", "b", "line 3: expected 2 columns"),
@@ -133,6 +133,7 @@ fn a_damaged_or_ambiguous_list_is_refused_with_the_cause() {
     ] {
         let error = read(text.as_bytes(), option).unwrap_err();
         assert!(error.contains(cause), "{text:?}: {error}");
+        assert!(!(text.starts_with('[') && error.contains("--format lines")), "{error}");
     }
 }
 
@@ -179,23 +180,63 @@ fn read_details(text: &str) -> Result<Vec<NewKey>, String> {
 }
 
 #[test]
-fn columns_and_objects_carry_values_pools_and_weights() {
+fn an_inventory_is_the_same_in_every_format() {
     let key = |key: &str, value: &str, pool: &str, weight| NewKey {
         key: key.into(),
         value: Some(value.into()),
         pool: Some(pool.into()),
         weight: Some(weight),
     };
-    let expected = [key("acme", "https://a/?x=1,2", "eu", 3), key("bolt", "", "default", 1)];
+    let expected = [
+        key("17", "19090", "us", 2),
+        key("acme", "https://a/?x=1", "eu", 3),
+        key("bolt", "", "default", 1),
+    ];
+    let csv = "name,url,region,size\n17,19090,us,2\nacme,https://a/?x=1,eu,3\nbolt,,,\nbolt,,,\n";
     for text in [
-        "size,name,url,region\n3,acme,\"https://a/?x=1,2\",eu\n,bolt,,\n,bolt,,\n",
-        "name|url|region|size\nacme|https://a/?x=1,2|eu|3\nbolt|||\n(2 rows)\n",
+        csv.into(),
+        csv.replace(',', ", "),
+        csv.replace(',', ";"),
+        csv.replace(',', "\t"),
+        csv.replace(",2\n", ",2.0\n").replace("19090", "\"19090\""),
+        csv.replace(',', "|") + "(4 rows)\n",
+        " name |      url       | region | size \n------+----------------+--------+------\n \
+         17   | 19090          | us     |    2\n acme | https://a/?x=1 | eu     | 3.00\n \
+         bolt |                |        |     \n(3 rows)\n"
+            .into(),
     ] {
-        assert_eq!(read_details(text).unwrap(), expected, "{text}");
+        assert_eq!(read_details(&text).unwrap(), expected, "{text}");
     }
-    let json =
-        br#"["bolt", {"key": "acme", "value": "https://a/?x=1,2", "pool": "eu", "weight": 3}]"#;
-    assert_eq!(read(json, "").unwrap().into_keys(), [expected[0].clone(), NewKey::named("bolt")]);
+    let json = r#"[{"key": 17, "value": 19090, "pool": "us", "weight": 2.0},
+        {"key": "acme", "value": "https://a/?x=1", "pool": "eu", "weight": "3"},
+        {"key": "bolt", "value": null, "pool": null, "weight": null}]"#;
+    for text in [json.into(), json.replace("null", "\"\"")] {
+        assert_eq!(read(text.as_bytes(), "").unwrap().into_keys(), expected, "{text}");
+    }
+    for (text, option) in [
+        ("17\nacme\n", ""),
+        ("[17, {\"key\": \"acme\"}]", ""),
+        ("name,url\n17,a\nacme,b\n", "name"),
+        (" name \n------\n 17\n acme\n(2 rows)\n", ""),
+    ] {
+        let keys = read(text.as_bytes(), option).unwrap().into_keys();
+        assert_eq!(keys, ["17", "acme"].map(NewKey::named), "{text}");
+    }
+}
+
+#[test]
+fn quotes_keep_the_spaces_around_a_value() {
+    let keys = read_details("name,url,region,size\nacme,\" a, \"\"b\"\" \",,\n").unwrap();
+    assert_eq!(keys[0].value.as_deref(), Some(" a, \"b\" "));
+}
+
+#[test]
+fn a_column_that_looks_like_a_detail_is_not_ignored_silently() {
+    for text in ["key,Value,note\na,b,c\n", "key|Value|note\na|b|c\n(1 row)\n"] {
+        let warnings = |column| read(text.as_bytes(), column).unwrap().warnings.concat();
+        assert!(warnings("key").ends_with("--value-column value"), "{text}");
+        assert_eq!(warnings("value"), "");
+    }
 }
 
 #[test]
@@ -203,6 +244,8 @@ fn doubtful_details_are_refused_with_their_line() {
     for (text, problem) in [
         ("name,url,region,size\na,x,eu,1\na,y,eu,1\n", "line 3: \"a\" has another value"),
         ("name,url,region,size\na,x,eu,1.5\n", "line 2: the weight \"1.5\""),
+        ("name,url,region,size\na,x,e/u,1\n", "line 2: the pool \"e/u\" of \"a\""),
+        ("name,url,region,size\na, \"x\",eu,1\n", "line 2: a space precedes the quote"),
         ("name,link,region,size\na,x,eu,1\n", "Pass --value-column"),
     ] {
         let error = read_details(text).unwrap_err();
@@ -210,15 +253,50 @@ fn doubtful_details_are_refused_with_their_line() {
     }
 }
 
+fn check_doubts(text: &str, option: &str, keys: &[&str]) -> Result<(), String> {
+    let keys = keys.iter().map(|key| key.to_string()).collect();
+    read(text.as_bytes(), option)?.find_doubts().iter().try_for_each(|doubt| doubt.check(&keys))
+}
+
 #[test]
-fn markup_is_found_once_for_each_beginning_and_only_in_plain_lines() {
-    let starts = |text: &str, option| {
-        let list = read(text.as_bytes(), option).unwrap();
-        list.find_markup().iter().map(|(start, _)| start.to_string()).collect::<Vec<_>>()
-    };
-    let text = "acme\n<<<<<<< HEAD\n# owner\n#cato\n  // old\n- bolt\n<html>\n";
-    assert_eq!(starts(text, ""), ["<<<<<<<", "#", "  //", "- ", "<html"]);
-    assert!(starts("Store #12\n-1\n/var/a\n*.example\n<a@example>\nC#\n", "").is_empty());
-    assert!(starts(r##"["#general"]"##, "").is_empty());
-    assert!(starts("name\n#general\n", "name").is_empty());
+fn doubtful_lines_are_refused_unless_the_group_has_such_keys() {
+    for (text, cause, similar_key) in [
+        ("acme\n<<<<<<< HEAD\n", "line 2: \"<<<<<<< HEAD\" looks like a merge", "<<<<<<< a"),
+        ("# owner\nacme\n", "a comment", "#general"),
+        ("acme\n  // old\n", "a comment", "//host/share"),
+        ("- bolt\n", "YAML", "- cato"),
+        ("<html>\n", "HTML", "<html"),
+        ("acme  # moved in May\nbolt\n", "end in a comment", "team #general"),
+        ("acme -- moved\n", "end in a comment", "a -- b"),
+        (
+            "{\n  \"keys\": [\n    \"acme\",\n    \"bolt\"\n  ]\n}\n",
+            "line 1: \"{\" looks like JSON",
+            "",
+        ),
+        ("{ \"keys\": [\"acme\"] }\n", "JSON", "{\"a\":1}"),
+        ("{\"key\":\"acme\"}\n{\"key\":\"bolt\"}\n", "JSON", "{\"a\":1}"),
+        ("[\"eu\",1]\n[\"us\",2]\n", "JSON", "[\"asia\",3]"),
+        ("key,value,pool\nacme,a,eu\n", "--column", "Cato, Inc."),
+        ("1;acme\n2;bolt\n", "--format csv", "3;cato"),
+        ("acme\n\"Cato, Inc.\"\n", "--format csv", "\"bolt\""),
+        ("name\nacme\n", "--column", "name"),
+    ] {
+        let error = check_doubts(text, "", &["acme", "Store #12"]).unwrap_err();
+        assert!(error.contains(cause) && error.ends_with("--format lines"), "{error}");
+        assert_eq!(
+            check_doubts(text, "", &[similar_key]).is_ok(),
+            !similar_key.is_empty(),
+            "{text}"
+        );
+    }
+    for (text, option) in [
+        (
+            "Store #12\n-1\n/var/a\n*.example\n<a@example>\nC#\nname\nCato, Inc.\nhttp://a\n[eu] a",
+            "",
+        ),
+        (r##"["#general", "a # b"]"##, ""),
+        ("name\n#general\n", "name"),
+    ] {
+        assert_eq!(check_doubts(text, option, &[]), Ok(()));
+    }
 }

@@ -3,7 +3,8 @@
 use crate::{
     api::{Api, Exit, Failure},
     group_list::path,
-    key_details, load,
+    key_details::{self, marked_value},
+    load,
     output::{duration, shorten, time},
     report::done,
     stalls,
@@ -113,7 +114,7 @@ impl Description<'_> {
         let facts = [
             ("Key", Some(k.key.clone())),
             ("Group", Some(self.group.into())),
-            ("Value", self.key.value.clone()),
+            ("Value", self.key.value.clone().map(|v| marked_value(v, self.key.value_masked))),
             ("Pool", self.key.pool.clone()),
             ("State", Some(self.describe_state())),
             ("Last error", error),

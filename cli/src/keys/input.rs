@@ -39,21 +39,16 @@ pub fn read(
         Failure::new(format!("{source}, {}. Nothing was changed", printable(&problem)))
     };
     let list = key_list::parse(&bytes, options).map_err(refuse)?;
-    if options.format.is_none() {
-        for (start, problem) in list.find_markup() {
-            match key_details::first_with_prefix(api, group, start) {
-                Ok(Some(_)) => {}
-                Err(e) if e.exit != Exit::NotFound => return Err(e),
-                _ => return Err(refuse(problem)),
-            }
-        }
-    }
-    if options.format != Some(Format::Lines) && list.may_replace_keys() {
+    let doubts = if options.format.is_none() { list.find_doubts() } else { Vec::new() };
+    let may_replace_keys = options.format != Some(Format::Lines) && list.may_replace_keys();
+    if may_replace_keys || !doubts.is_empty() {
         let keys = match key_details::read_all(api, group, None) {
             Err(e) if e.exit == Exit::NotFound => Vec::new(),
             keys => keys?,
         };
-        list.check_replacements(&keys.into_iter().map(|k| k.view.key).collect()).map_err(refuse)?;
+        let keys = keys.into_iter().map(|k| k.view.key).collect();
+        list.check_replacements(&keys).map_err(refuse)?;
+        doubts.iter().try_for_each(|doubt| doubt.check(&keys)).map_err(refuse)?;
     }
     for warning in &list.warnings {
         print_error(&format!("warning: {}", printable(warning)));

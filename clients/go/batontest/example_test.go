@@ -3,6 +3,7 @@ package batontest_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"baton"
@@ -45,4 +46,19 @@ func ExampleGrant_metadata() {
 	// 1 cursor true <nil>
 	// <nil>
 	// 2  true <nil>
+}
+
+// A grant refuses the commits that the server would refuse.
+func ExampleGrant_refusals() {
+	grant := batontest.NewGrant(batontest.Options{})
+	ctx := grant.Context()
+	fmt.Println(grant.Commit(ctx, -1))
+	fmt.Println(grant.CommitWithMetadata(ctx, 1, strings.Repeat("x", 4_097)))
+	fmt.Println(grant.CommitWithMetadata(ctx, 1, "\xff"))
+	fmt.Println(grant.Committed(ctx))
+	// Output:
+	// baton: INVALID_OFFSET: an offset must not be negative
+	// baton: OFFSET_METADATA_TOO_LARGE: metadata must not exceed 4,096 bytes
+	// baton: INVALID_FIELD: metadata must be UTF-8
+	// 0 false <nil>
 }

@@ -55,6 +55,25 @@ def test_the_resource_of_a_key(group, key, resource):
     assert testing.guard("t", 1, group="g").resource == "g/t:1"
 
 
+@pytest.mark.parametrize(
+    ("offset", "metadata", "code"),
+    [
+        (-1, "", "INVALID_OFFSET"),
+        (1, "é" * 2_049, "OFFSET_METADATA_TOO_LARGE"),
+        (1.5, "", "INVALID_FIELD"),
+        (1 << 63, "", "INVALID_FIELD"),
+        (1, "\ud800", "INVALID_FIELD"),
+    ],
+    ids=["negative", "large", "fraction", "huge", "surrogate"],
+)
+def test_a_test_guard_refuses_what_the_server_refuses(offset, metadata, code):
+    guard = testing.guard(key="acme")
+    guard.commit(7, "é" * 2_048)
+    with pytest.raises(baton.BatonError) as refusal:
+        guard.commit(offset, metadata)
+    assert (refusal.value.code, guard.committed()) == (code, 7)
+
+
 def test_values_and_pools_are_reported_and_listed(keys: baton.Keys) -> None:
     keys.add(["acme", baton.KeySpec("bolt", value="blue")], value="red", pool="eu")
     change = keys.add("acme", value="", pool="default")

@@ -121,7 +121,10 @@ async fn change_keys(change: &str) -> Result<(), Error> {
         _ => return Err(Error::Invalid(format!("there is no change {change:?}"))),
     };
     let outcome = match &result {
-        Ok(_) => "ok",
+        Ok(result) => {
+            println!("restored {change} {} {}", result.restored_count, result.restored.join(" "));
+            "ok"
+        }
         Err(Error::Unreachable(_)) => "NO_ANSWER",
         Err(error) => error.code().unwrap_or("other"),
     };

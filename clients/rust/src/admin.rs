@@ -8,14 +8,18 @@ use crate::{
 };
 use baton_api_types::{
     KeyDetails, KeyView, KeysChangeDetails, KeysChangeResponse, KeysPatch, KeysRequest, ListedKey,
-    NewKey, Page,
+    NewKey, Page, code,
 };
 use hyper::Method;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::time::Duration;
+use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a key that is to start fresh waits for its old owner.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Serializes a request body.
 pub(crate) fn json<T: Serialize>(value: &T) -> Result<Vec<u8>, Error> {
@@ -51,7 +55,7 @@ impl Admin {
     }
     /// Returns a client that adds keys in this way. By default, a key that was removed within the
     /// last day gets its offset, value, pool, weight and suspension back. With `false`, it starts
-    /// fresh.
+    /// fresh, and the call waits up to 30 s for its last owner to release it.
     #[must_use]
     pub fn restore_keys(&self, restore: bool) -> Admin {
         Admin { restores_keys: restore, ..self.clone() }
@@ -108,10 +112,11 @@ impl Admin {
     ) -> Result<KeysChangeResponse, Error> {
         let add = names.into_iter().map(|key| NewKey { weight, ..NewKey::named(key) }).collect();
         let body = json(&KeysPatch { add, ..KeysPatch::default() })?;
-        self.change_keys(Method::PATCH, self.change_path(group), body).await
+        Ok(self.change_keys(Method::PATCH, self.change_path(group), body).await?.change)
     }
     /// Like [`add_keys`](Self::add_keys), for keys with values, pools or weights. An existing key
     /// keeps what its spec leaves out. Moving a working key to a pool without members needs `force`.
+    /// So does restoring a key that has an offset with another value.
     pub async fn add_key_specs(
         &self,
         group: &str,
@@ -131,7 +136,7 @@ impl Admin {
     ) -> Result<KeysChangeResponse, Error> {
         let remove = names.into_iter().map(Into::into).collect();
         let body = json(&KeysPatch { remove, ..KeysPatch::default() })?;
-        self.change_keys(Method::PATCH, self.change_path(group), body).await
+        Ok(self.change_keys(Method::PATCH, self.change_path(group), body).await?.change)
     }
     /// Replaces all keys at once. Without `force` it refuses to remove more than half of them.
     pub async fn replace_keys<S: Into<String>>(
@@ -174,13 +179,26 @@ impl Admin {
     fn change_path(&self, group: &str) -> String {
         format!("{}?restore={}", keys_path(group), self.restores_keys)
     }
-    async fn change_keys<T: DeserializeOwned>(
+    async fn change_keys(
         &self,
         method: Method,
         path: String,
         body: Vec<u8>,
-    ) -> Result<T, Error> {
-        read(&self.http.call_slowly(method, &path, body).await?)
+    ) -> Result<KeysChangeDetails, Error> {
+        let end = Instant::now() + RELEASE_TIMEOUT;
+        let mut details: KeysChangeDetails = loop {
+            match self.http.call_slowly(method.clone(), &path, body.clone()).await {
+                Err(e) if e.code() == Some(code::KEY_NOT_RELEASED) && Instant::now() < end => {
+                    tokio::time::sleep(RELEASE_POLL_INTERVAL).await
+                }
+                result => break read(&result?)?,
+            }
+        };
+        if let Some(restored) = &details.restored {
+            details.change.restored = restored.keys.iter().map(|key| key.key.clone()).collect();
+            details.change.restored_count = restored.count;
+        }
+        Ok(details)
     }
 }
 

@@ -47,6 +47,7 @@ mod tests {
         assert!(!tenant.sleep(limit).await);
         assert_eq!(tenant.check(), Ok(7));
         tenant.commit(41, limit).await.unwrap();
+        assert_eq!(tenant.commit(-1, limit).await.unwrap_err().code(), Some("INVALID_OFFSET"));
         take_away(&tenant);
         assert!(tenant.check().is_err() && tenant.commit(42, limit).await.is_err());
         assert_eq!(tenant.committed(limit).await.unwrap().unwrap().offset, 41);

@@ -226,7 +226,11 @@ async function changeKeys(request) {
   const names = LISTS[method] ?? ['acme'];
   const [call, spec] = method.split('-');
   const change = new Keys(group)[call](names, spec ? { force: true } : fresh && { restore: false });
-  print('changed', request, await change.then(() => 'ok', codeOf));
+  const report = ({ restored = [], restoredCount = 0 }) => {
+    print('restored', request, restoredCount, ...restored);
+    return 'ok';
+  };
+  print('changed', request, await change.then(report, codeOf));
 }
 
 async function probe(handler) {

@@ -365,9 +365,13 @@ def reporting_change(request: str) -> Iterator[None]:
         say("changed", request, error.code)
 
 
+def report_restored(request: str, change: baton.KeysChange) -> None:
+    say("restored", request, change.restored_count, *change.restored)
+
+
 def change_keys(request: str) -> None:
     with reporting_change(request):
-        plan_change(request)()
+        report_restored(request, plan_change(request)())
 
 
 def probe(member):

@@ -185,7 +185,7 @@ async def read_kafka():
 async def change_keys() -> None:
     async def change(request: str) -> None:
         with plain.reporting_change(request):
-            await plain.plan_change(request, "_async")()
+            plain.report_restored(request, await plain.plan_change(request, "_async")())
 
     requests = os.environ["CHANGES"].split()
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(len(requests)))

@@ -54,6 +54,16 @@ export function invalidSetting(message: string, cause?: unknown): BatonError {
   return adopt(new TypeError(message, cause === undefined ? {} : { cause }), 'INVALID_SETTING');
 }
 
+/** A commit is refused with the server's `code`. @internal */
+export function rejectedOffset(
+  place: { toString(): string },
+  offset: number,
+  code: string,
+): BatonError {
+  const text = `the offset ${offset} of ${place.toString()} was rejected: ${code}`;
+  return adopt(new RangeError(text), code);
+}
+
 /** Makes a built-in error a `BatonError`. It keeps its class. @internal */
 export function adopt(error: Error, code: string): BatonError {
   mark(error, ERROR);

@@ -1,7 +1,7 @@
 import { inspect } from 'node:util';
 import { Admission } from './admission.js';
 import { leaseNow, STEP } from './clock.js';
-import { hasMark, invalidSetting, Lost, mark } from './errors.js';
+import { hasMark, invalidSetting, Lost, mark, rejectedOffset } from './errors.js';
 
 // Shared by the ESM and the CommonJS build.
 const GUARD = Symbol.for('baton-client.Guard');
@@ -126,7 +126,11 @@ export class Guard {
    * `metadata` is up to 4,096 bytes of text. A commit without it clears the stored text.
    */
   commit(offset: number, options: { metadata?: string; timeout?: number } = {}): Promise<void> {
-    return this.#owner.commit(this, offset, options.metadata ?? '', options.timeout ?? 5_000);
+    const metadata = options.metadata ?? '';
+    // Commits share a request, which one malformed value would fail for all of them.
+    const code = refusalOf(offset, metadata);
+    if (code !== undefined) return Promise.reject(rejectedOffset(this, offset, code));
+    return this.#owner.commit(this, offset, metadata, options.timeout ?? 5_000);
   }
 
   /** The last offset that any owner has committed, or undefined. */
@@ -189,4 +193,13 @@ export function sleep(ms: number, signal: AbortSignal): Promise<boolean> {
       wait(ms);
     }
   });
+}
+
+const METADATA_BYTES = 4_096;
+
+/** The code with which the server refuses such a commit from any member. */
+function refusalOf(offset: number, metadata: unknown): string | undefined {
+  if (!Number.isInteger(offset) || offset < 0 || offset >= 2 ** 63) return 'INVALID_OFFSET';
+  if (typeof metadata !== 'string' || /\p{Cs}/u.test(metadata)) return 'INVALID_FIELD';
+  return Buffer.byteLength(metadata) > METADATA_BYTES ? 'OFFSET_METADATA_TOO_LARGE' : undefined;
 }

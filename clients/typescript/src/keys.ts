@@ -15,7 +15,7 @@ export type Names = string | Iterable<string>;
 /** A key to add or to list. An existing key keeps whatever is left out. */
 export interface KeySpec {
   key: string;
-  /** Configuration for its owner: at most 1 KiB, and no secret. An empty one removes the value. */
+  /** Configuration for its owner: at most 1 KiB. An empty one removes the value. */
   value?: string | undefined;
   /** Only members that serve this pool get the key. A new key is in the pool `default`. */
   pool?: string | undefined;
@@ -27,7 +27,7 @@ export type KeySpecs = string | KeySpec | Iterable<string | KeySpec>;
 
 /** `value`, `pool` and `weight` apply to every key that has none of its own. */
 export interface AddOptions extends Omit<KeySpec, 'key'> {
-  /** Allows moving a working key to a pool without members. */
+  /** Allows moving a working key to a pool without members, and restoring one with another value. */
   force?: boolean | undefined;
   restore?: boolean | undefined;
 }
@@ -49,6 +49,9 @@ export interface KeysChange {
   /** Existing keys whose pool changed. Absent if there are none. */
   moved?: string[];
   movedCount?: number;
+  /** Added keys that got back what they had when they were removed. Absent if there are none. */
+  restored?: string[];
+  restoredCount?: number;
 }
 
 /** A key with its owner. */
@@ -61,6 +64,8 @@ export interface KeyInfo {
   token: number | null;
   offset: number | null;
   value?: string;
+  /** Set if a credential in `value` is masked, because the caller may not join the group. */
+  valueMasked?: true;
   /** Absent for the default pool. */
   pool?: string;
 }
@@ -87,7 +92,8 @@ export class Keys {
    * A new value restarts the key.
    *
    * A key that was removed within the last day gets its offset, value, pool, weight and suspension
-   * back. With `restore: false`, it starts fresh.
+   * back. If it has an offset or an owner, another value needs `force`. With `restore: false`, it
+   * starts fresh once its last owner has released it.
    */
   async add(names: KeySpecs, options: AddOptions = {}): Promise<KeysChange> {
     const add = specsOf(names, options);
@@ -114,7 +120,7 @@ export class Keys {
 
   /** All keys, ordered by name. A group that does not exist has none. */
   async list(): Promise<KeyInfo[]> {
-    type Item = Omit<KeyInfo, 'memberId'> & { member_id: string | null };
+    type Item = Omit<KeyInfo, 'memberId'> & { member_id: string | null; value_masked?: true };
     const all: KeyInfo[] = [];
     for (let query = ''; ;) {
       const { body, failure } = await this.#read(query);
@@ -122,8 +128,12 @@ export class Keys {
       if (failure) throw new BatonError(failure.code, failure.message);
       for (const item of body['items'] as Item[]) {
         const { key, weight, state, member_id: memberId, address, token, offset } = item;
-        const { value, pool } = item;
-        const details = { ...(value && { value }), ...(pool && { pool }) };
+        const { value, value_masked: valueMasked, pool } = item;
+        const details = {
+          ...(value && { value }),
+          ...(valueMasked && { valueMasked }),
+          ...(pool && { pool }),
+        };
         all.push({ key, weight, state, memberId, address, token, offset, ...details });
       }
       if (typeof body['next'] !== 'string') return all;
@@ -138,6 +148,7 @@ export class Keys {
     const attempt = ATTEMPT_MS + size / 4;
     const { body, failure } = await call.run(Math.max(TIMEOUT_MS, 2 * attempt), attempt);
     if (failure) throw new BatonError(failure.code, failure.message);
+    const restored = body['restored'] as { count: number; keys: { key: string }[] } | undefined;
     return {
       count: body['count'] as number,
       added: body['added'] as string[],
@@ -153,6 +164,10 @@ export class Keys {
       ...('moved' in body && {
         moved: body['moved'] as string[],
         movedCount: body['moved_count'] as number,
+      }),
+      ...(restored && {
+        restored: restored.keys.map(({ key }) => key),
+        restoredCount: restored.count,
       }),
     };
   }

@@ -5,7 +5,15 @@ import { clearInterval, setInterval } from 'node:timers';
 import { Worker } from 'node:worker_threads';
 import { notServing } from './admission.js';
 import { leaseNow, now, sharedClock, STEP } from './clock.js';
-import { adopt, BatonError, describe, hasMark, invalidSetting, Lost, mark } from './errors.js';
+import {
+  BatonError,
+  describe,
+  hasMark,
+  invalidSetting,
+  Lost,
+  mark,
+  rejectedOffset,
+} from './errors.js';
 import { sleep, TIMER_MAX, type CommittedOffset, type Guard, type Owner } from './guard.js';
 import type { Answer, Failure } from './http.js';
 import { Keys, type AddOptions, type KeysChange, type KeySpecs, type Names } from './keys.js';
@@ -22,7 +30,6 @@ import { checkHandler, Handlers } from './work.js';
 
 const MEMBER = Symbol.for('baton-client.Member');
 const LOOP_INTERVAL = 500;
-const METADATA_BYTES = 4_096;
 const ENDED: Answer = {
   failure: { code: 'MEMBER_ENDED', message: 'the member has ended', retriable: false },
 };
@@ -346,14 +353,9 @@ export class Member<State = void> {
   async #commit(guard: Guard, offset: number, metadata: string, timeout: number): Promise<void> {
     const { topic, partition, token } = guard;
     const commit = { topic, partition, token, offset, metadata };
-    // Commits share a request, which one malformed value would fail for all of them.
-    const code =
-      malformed(offset, metadata) ?? (await this.#ask({ kind: 'commit', commit }, timeout))['code'];
+    const { code } = await this.#ask({ kind: 'commit', commit }, timeout);
     if (code === 'STALE_TOKEN') throw new Lost(`another process owns ${guard.toString()}: ${code}`);
-    if (typeof code === 'string') {
-      const text = `the offset ${offset} of ${guard.toString()} was rejected: ${code}`;
-      throw adopt(new RangeError(text), code);
-    }
+    if (typeof code === 'string') throw rejectedOffset(guard, offset, code);
   }
 
   async #ask(question: Question, timeout: number): Promise<Record<string, unknown>> {
@@ -391,13 +393,6 @@ function startThread(workerData: ThreadData): Worker {
   } catch (error) {
     throw invalidSetting(`the lease thread cannot be started: ${describe(error)}`, error);
   }
-}
-
-/** The server's code for a commit that it could not read. */
-function malformed(offset: number, metadata: unknown): string | undefined {
-  if (!Number.isInteger(offset) || Math.abs(offset) >= 2 ** 63) return 'INVALID_OFFSET';
-  if (typeof metadata !== 'string' || /\p{Cs}/u.test(metadata)) return 'INVALID_FIELD';
-  return Buffer.byteLength(metadata) > METADATA_BYTES ? 'OFFSET_METADATA_TOO_LARGE' : undefined;
 }
 
 function defaultMemberId(): string {

@@ -51,6 +51,20 @@ test('the resource of a key is unambiguous', () => {
   }
 });
 
+test('a test guard refuses what the server refuses', async () => {
+  const guard = new TestGuard({ key: 'acme' });
+  await guard.commit(7, { metadata: 'é'.repeat(2_048) });
+  for (const [offset, metadata, code] of [
+    [-1, '', 'INVALID_OFFSET'],
+    [1.5, '', 'INVALID_OFFSET'],
+    [1, 'é'.repeat(2_049), 'OFFSET_METADATA_TOO_LARGE'],
+    [1, '\ud800', 'INVALID_FIELD'],
+  ]) {
+    await assert.rejects(guard.commit(offset, { metadata }), { code });
+  }
+  assert.equal(await guard.committed(), 7);
+});
+
 test('values and pools are reported and listed', options, async () => {
   const keys = new Keys('values', connection);
   await keys.add(['acme', { key: 'bolt', value: 'blue' }], { value: 'red', pool: 'eu' });

@@ -120,11 +120,22 @@ pub enum GroupError {
     #[error("the replacement would remove {removed} of {count} keys: nothing was changed")]
     TooManyKeysRemoved { removed: u64, count: u64 },
     #[error("the process may still be running: {reason}; nothing was changed")]
-    MayBeAlive { reason: String, remaining_ms: u64 },
+    MayBeAlive {
+        reason: String,
+        remaining_ms: u64,
+        /// The process owns a removed key that is to start fresh.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        owns_removed_key: bool,
+    },
     #[error("the ticket has expired, or was used or replaced: nothing was changed")]
     TicketExpired,
     #[error("{reason}: nothing was changed")]
-    ForceRequired { reason: String },
+    ForceRequired {
+        reason: String,
+        /// A removed key returns with another value.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        restores_other_value: bool,
+    },
 }
 
 /// The `limit` of `LimitReached` when the state budget is used up. Its `max` is in bytes.

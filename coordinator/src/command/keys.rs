@@ -63,8 +63,8 @@ pub struct KeysChange {
     pub remove: BTreeSet<KeyName>,
     /// Removes all keys that are not in `add`.
     pub replaces: bool,
-    /// Allows a replacement to remove or restart more than half of the keys, and a key with an
-    /// owner to move to a pool without members.
+    /// Allows a replacement to remove or restart more than half of the keys, a key with an owner to
+    /// move to a pool without members, and a removed key to continue with another value.
     pub force: bool,
     /// Only reports what would change.
     pub dry_run: bool,
@@ -88,6 +88,9 @@ pub struct KeysChange {
     /// The pools of keys in `add`. The other keys keep theirs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: BTreeMap<KeyName, PoolName>,
+    /// The values come from a backup, so they are stored even if they look masked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_backup: bool,
 }
 
 /// What a [`KeysChange`] did.
@@ -120,6 +123,9 @@ pub struct KeysChangeView {
     /// In a dry run, why these values or pools would be refused without `force`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needs_force: Option<String>,
+    /// The pools of added keys that no member serves.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unserved_pools: BTreeSet<PoolName>,
 }
 
 /// A key that can be restored.
@@ -129,7 +135,13 @@ pub struct RemovedKeyView {
     pub weight: u32,
     pub offset: Option<i64>,
     pub is_suspended: bool,
+    /// 0 if the group has not kept the time.
     pub removed_at_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<KeyValue>,
+    /// None for the default pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<PoolName>,
 }
 
 /// The maximum number of names in [`NamedKeys`] and in a history record.

@@ -75,6 +75,7 @@ fn require_silence(
         return Ok(());
     }
     Err(GroupError::MayBeAlive {
+        owns_removed_key: false,
         reason: format!("{what} {silent_ms} ms ago, and {required_ms} ms of silence are required"),
         remaining_ms: required_ms - silent_ms,
     })

@@ -3,9 +3,10 @@
 //! A new value restarts the key: its grant is revoked together with the change. A new pool only
 //! starts a rebalance, so the key is handed over like any other.
 
-use super::{errors::invalid, metadata::revoke};
+use super::{errors::invalid, metadata::revoke, removed_keys};
 use crate::{
     command::*,
+    credentials::{has_masked_secret, is_mask_of},
     draft::Draft,
     records::KeysChanged,
     types::{ids::*, keys::*, pools::*, state::*},
@@ -13,30 +14,78 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a change does to the value and the pool of one key. None: it stays as it is.
-pub struct NewOptions<'a> {
-    pub value: Option<&'a KeyValue>,
-    pub pool: Option<&'a PoolName>,
+pub struct NewOptions {
+    pub value: Option<KeyValue>,
+    pub pool: Option<PoolName>,
 }
 
-impl<'a> NewOptions<'a> {
-    /// `removed` is what the key had when it was last removed.
+impl NewOptions {
+    /// `restored` is what the key gets back, unless the change states something else.
     pub fn of(
         table: &KeyTable,
         name: &KeyName,
-        change: &'a KeysChange,
-        removed: Option<&'a RemovedKey>,
+        change: &KeysChange,
+        restored: Option<&RemovedKeyView>,
     ) -> Self {
         let number = table.find(name).map(|(number, _)| number);
-        let restored = removed.filter(|_| change.restores && number.is_none());
-        let value = change.values.get(name).or(restored.and_then(|key| key.value.as_ref()));
-        let pool = change.pools.get(name).or(restored.and_then(|key| key.pool.as_ref()));
-        let old_value = number.and_then(|number| table.value(number)).map_or("", KeyValue::as_str);
+        let old_value = number.and_then(|number| table.value(number));
         let old_pool = number.map_or(default_pool(), |number| table.pool(number));
+        let restored_value = restored.and_then(|key| key.value.as_ref());
+        let stored = old_value.or(restored_value).map_or("", KeyValue::as_str);
+        let value = stated_value(change, name, stored).or(restored_value);
+        let pool = change.pools.get(name).or(restored.and_then(|key| key.pool.as_ref()));
         Self {
-            value: value.filter(|value| value.as_str() != old_value),
-            pool: pool.filter(|pool| *pool != old_pool),
+            value: value
+                .filter(|new| new.as_str() != old_value.map_or("", KeyValue::as_str))
+                .cloned(),
+            pool: pool.filter(|pool| *pool != old_pool).cloned(),
         }
     }
+}
+
+/// The value that the change states for a key. The masked form of the stored value counts as none,
+/// because it comes from a list that somebody has read without permission to see the credential.
+pub fn stated_value<'a>(
+    change: &'a KeysChange,
+    name: &KeyName,
+    stored: &str,
+) -> Option<&'a KeyValue> {
+    change.values.get(name).filter(|value| !is_mask_of(value.as_str(), stored))
+}
+
+/// Refuses a new value that has a mask in the place of its credential.
+pub fn check_masks(group: Option<&Group>, change: &KeysChange) -> Result<(), GroupError> {
+    if change.is_from_backup {
+        return Ok(());
+    }
+    let stored = |name: &KeyName| {
+        let group = group?;
+        match group.number_of(name) {
+            Some(number) => group.keys.as_ref()?.value(number).cloned(),
+            None => removed_keys::find(group, name).filter(|_| change.restores)?.value,
+        }
+    };
+    for (name, value) in change.values.iter().filter(|(_, v)| has_masked_secret(v.as_str())) {
+        let is_same = |old: KeyValue| old == *value || is_mask_of(value.as_str(), old.as_str());
+        if !stored(name).is_some_and(is_same) {
+            let detail = format!(
+                "the value of \"{name}\" has only asterisks as its credential, as Baton shows it \
+                 to those who may not join the group: state the real credential"
+            );
+            return invalid("value", detail);
+        }
+    }
+    Ok(())
+}
+
+/// Those of the added keys' pools that no member serves. Users often add keys before they start
+/// any worker, so the default pool counts only if the group has members.
+pub fn unserved_pools(group: Option<&Group>, mut pools: BTreeSet<PoolName>) -> BTreeSet<PoolName> {
+    if !pools.is_empty() {
+        let served = group.map(Group::served_pools).unwrap_or_default();
+        pools.retain(|pool| !served.contains(pool) && !(served.is_empty() && pool.is_default()));
+    }
+    pools
 }
 
 /// Refuses values and pools that the group cannot have.

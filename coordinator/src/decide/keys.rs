@@ -8,7 +8,7 @@ use super::{
     errors::*,
     key_options::{self, NewOptions},
     metadata::{Bump, refresh_metadata},
-    offsets, removed_keys, suspension,
+    offsets, removed_keys, returning_keys, suspension,
     target::update_target,
 };
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     draft::{Context, Draft, Effect},
     health::HealthChange,
     records::{KeysChanged, Record},
-    types::{history_kind::HistoryKind, ids::*, keys::*, state::*},
+    types::{history_kind::HistoryKind, ids::*, keys::*, pools::default_pool, state::*},
 };
 use std::collections::BTreeSet;
 
@@ -46,6 +46,7 @@ fn apply(draft: &mut Draft, group: &GroupId, change: &KeysChange) -> Result<Resp
     let (suspend, resume) = suspensions(draft, table, change, &mut view)?;
     check_change(table, change, &view)?;
     key_options::check_limits(table, &record)?;
+    key_options::check_masks(draft.group(), change)?;
     let unforced = draft.group().filter(|_| !change.force);
     view.needs_force =
         unforced.and_then(|g| key_options::reason_for_force(g, change, &record, &view));
@@ -53,7 +54,11 @@ fn apply(draft: &mut Draft, group: &GroupId, change: &KeysChange) -> Result<Resp
         return invalid("group", "it has Kafka members, which cannot have keys: use another group");
     }
     if let Some(reason) = view.needs_force.take_if(|_| !change.dry_run) {
-        return Err(GroupError::ForceRequired { reason });
+        return Err(GroupError::ForceRequired { reason, restores_other_value: false });
+    }
+    if let Some(g) = draft.group() {
+        returning_keys::check_values(g, change)?;
+        returning_keys::check_released(g, change)?;
     }
     let sender = draft.context.principal.unwrap_or("a client");
     let mut forgotten: BTreeSet<i32> =
@@ -134,23 +139,14 @@ fn difference(
         view.removed.push(&key.name);
     }
     let mut free = table.free_numbers();
+    let mut added_pools = BTreeSet::new();
     for (name, weight) in &change.add {
         let known = table.find(name);
-        let removed = group.and_then(|g| g.removed_keys.get(name)).map(|key| &**key);
-        let kept = group.zip(removed).map(|(g, key)| removed_keys::view(g, name, key));
-        let restored_weight = kept.as_ref().filter(|_| change.restores).map(|key| key.weight);
-        let weight = weight.or(known.map(|(_, key)| key.weight)).or(restored_weight).unwrap_or(1);
-        let had_options = removed.is_some_and(|key| key.value.is_some() || key.pool.is_some());
-        let is_lost = |k: &RemovedKeyView| {
-            k.is_suspended
-                || known.is_none() && (k.offset.is_some() || k.weight != 1 || had_options)
-        };
-        if let Some(key) = kept.filter(|key| change.restores || is_lost(key)) {
-            record.restores = change.restores;
-            view.returned_count += 1;
-            view.returned.extend((view.returned.len() < NAMED_KEYS_MAX).then_some(key));
-        }
-        let NewOptions { value, pool } = NewOptions::of(table, name, change, removed);
+        let removed = group.and_then(|g| removed_keys::find(g, name));
+        let restored = removed.as_ref().filter(|_| change.restores);
+        let old_weight = known.map(|(_, key)| key.weight).or(restored.map(|key| key.weight));
+        let weight = weight.or(old_weight).unwrap_or(1);
+        let NewOptions { value, pool } = NewOptions::of(table, name, change, restored);
         match known.filter(|(_, key)| !key.is_removed) {
             Some((_, key)) if key.weight == weight && value.is_none() && pool.is_none() => continue,
             Some((_, key)) => {
@@ -164,17 +160,43 @@ fn difference(
                     view.moved.push(name);
                 }
             }
-            None => view.added.push(name),
+            None => {
+                view.added.push(name);
+                let restored_pool = restored.and_then(|key| key.pool.as_ref());
+                let pool = change.pools.get(name).or(restored_pool).unwrap_or(default_pool());
+                added_pools.insert(pool.clone());
+            }
+        }
+        record.restores |= restored.is_some();
+        if let Some(key) = removed {
+            note_returned(&mut view, change, key);
         }
         // A key that returns before its owner has released it gets its number again.
         let number = known.map(|(number, _)| number).or_else(|| free.next());
         record.put.extend(number.map(|number| (number, name.clone(), weight)));
-        record.values.extend(number.zip(value.cloned()));
-        record.pools.extend(number.zip(pool.cloned()));
+        record.values.extend(number.zip(value));
+        record.pools.extend(number.zip(pool));
     }
     view.count = table.count() as u64 + view.added.count - view.removed.count;
+    view.unserved_pools = key_options::unserved_pools(group, added_pools);
     record.is_singleton = table.is_singleton;
     (record, view)
+}
+
+/// Reports what a returning key gets back, or what it loses by starting fresh.
+fn note_returned(view: &mut KeysChangeView, change: &KeysChange, mut key: RemovedKeyView) {
+    if change.restores {
+        let is_replaced = |old: &mut KeyValue| {
+            key_options::stated_value(change, &key.key, old.as_str()).is_some_and(|new| new != old)
+        };
+        key.value.take_if(is_replaced);
+        key.pool.take_if(|old| change.pools.get(&key.key).is_some_and(|new| new != old));
+    }
+    let has_options = key.weight != 1 || key.value.is_some() || key.pool.is_some();
+    if change.restores || key.offset.is_some() || key.is_suspended || has_options {
+        view.returned_count += 1;
+        view.returned.extend((view.returned.len() < NAMED_KEYS_MAX).then_some(key));
+    }
 }
 
 fn check_change(
@@ -241,7 +263,9 @@ pub fn add_singleton(
         let detail = "a group with this name has keys or Kafka members: choose another name";
         return invalid("singleton", detail);
     }
-    let change = KeysChange { add: [(name, None)].into(), ..KeysChange::default() };
+    // A removed key that still has an owner cannot start fresh.
+    let restores = table.find(&name).is_some();
+    let change = KeysChange { add: [(name, None)].into(), restores, ..KeysChange::default() };
     let (record, view) = difference(Some(g), table, &change);
     let record = KeysChanged { is_singleton: true, ..record };
     if view.added.count > 0 {

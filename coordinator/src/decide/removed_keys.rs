@@ -51,9 +51,28 @@ pub fn list(group: &Group, prefix: &str, first: &KeyName, limit: u32) -> Respons
     )
 }
 
+/// What a key with this name would get back. None if the key exists, or if nothing of it is left.
+pub fn find(group: &Group, name: &KeyName) -> Option<RemovedKeyView> {
+    if let Some(key) = group.removed_keys.get(name) {
+        return Some(view(group, name, key));
+    }
+    // Even a key that the group does not keep stays in the table until its owner has released it.
+    let table = group.keys.as_ref()?;
+    let (number, key) = table.find(name).filter(|(_, key)| key.is_removed)?;
+    Some(RemovedKeyView {
+        key: name.clone(),
+        weight: key.weight,
+        offset: group.offsets.get(&key_partition(number)).map(|o| o.offset),
+        is_suspended: false,
+        removed_at_ms: 0,
+        value: table.value(number).cloned(),
+        pool: table.pools().get(&number).cloned(),
+    })
+}
+
 /// Describes a removed key. Until its owner has released it, the owner can still commit, so the
 /// offset comes from the group's live offsets.
-pub fn view(group: &Group, name: &KeyName, key: &RemovedKey) -> RemovedKeyView {
+fn view(group: &Group, name: &KeyName, key: &RemovedKey) -> RemovedKeyView {
     let of_owner = || group.offsets.get(&key_partition(group.keys.as_ref()?.find(name)?.0));
     RemovedKeyView {
         key: name.clone(),
@@ -61,5 +80,7 @@ pub fn view(group: &Group, name: &KeyName, key: &RemovedKey) -> RemovedKeyView {
         offset: key.offset.as_ref().or_else(of_owner).map(|o| o.offset),
         is_suspended: key.suspension.is_some(),
         removed_at_ms: key.at.wall_ms,
+        value: key.value.clone(),
+        pool: key.pool.clone(),
     }
 }

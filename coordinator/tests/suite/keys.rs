@@ -14,6 +14,7 @@ pub fn change(add: &[&str], remove: &[&str]) -> KeysChange {
     KeysChange {
         add: add.iter().map(|name| ((*name).into(), None)).collect(),
         remove: remove.iter().map(|name| (*name).into()).collect(),
+        restores: true,
         ..KeysChange::default()
     }
 }

@@ -55,6 +55,7 @@ mod removed_keys;
 mod replay;
 mod reports;
 mod request_limits;
+mod returning_keys;
 mod sessions;
 mod silence;
 mod statements;

@@ -14,7 +14,7 @@ import {
 import { partitionName, shareText } from '../load.ts';
 import { Command, Dialog } from '../parts.tsx';
 import { detail as shownGroup, dialogSignal, refresh, route, type GroupDetail } from '../store.ts';
-import type { GroupView, LoadMove, MemberView, PlanResponse } from '../types.ts';
+import type { GroupView, LoadMove, MemberView, PlanResponse, SettingList } from '../types.ts';
 import type { GroupOffsets } from './offsets.tsx';
 
 export type Action =
@@ -220,7 +220,12 @@ function DeleteDialog({ view, offsets }: { view: GroupView; offsets: GroupOffset
   const keys = view.keys ? count(view.keys, 'key') : null;
   const path = groupPath(group, keys ? '?keys=true' : '');
   const remove = async () => {
+    const { settings } = await call<SettingList>('GET', groupPath(group, '/settings'));
     await call('DELETE', path);
+    // A long session timeout would otherwise delay every later restore.
+    const resets = settings.filter((s) => s.value !== null).map((s) => [s.name, null]);
+    if (resets.length > 0)
+      await call('PATCH', groupPath(group, '/config'), Object.fromEntries(resets));
     if (route.value.group === group) location.hash = '#/';
   };
   const stored = offsets.stored ? count(offsets.stored.length, 'committed offset') : 'offsets';
@@ -233,12 +238,15 @@ function DeleteDialog({ view, offsets }: { view: GroupView; offsets: GroupOffset
     >
       {offsets.kafka ? (
         <p>
-          Baton deletes the group and its history. Its committed offsets stay in Kafka, so consumers
-          that join later resume there. To delete them too, run{' '}
+          Baton deletes the group, its settings and its history. Its committed offsets stay in
+          Kafka, so consumers that join later resume there. To delete them too, run{' '}
           <code>kafka-consumer-groups --delete</code> instead.
         </p>
       ) : (
-        <p>Baton deletes the group, its history and its {stored}. This cannot be undone.</p>
+        <p>
+          Baton deletes the group, its settings, its history and its {stored}. This cannot be
+          undone.
+        </p>
       )}
       {keys && (
         <p>

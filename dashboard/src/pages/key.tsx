@@ -93,7 +93,12 @@ function Facts({ detail: d, view: k }: Props) {
       .map((m) => m.member_id)
       .join(', ');
   const facts: Record<string, ComponentChildren> = {
-    Value: k.value && <samp>{k.value}</samp>,
+    Value: k.value && (
+      <>
+        <samp>{k.value}</samp>
+        {k.value_masked && ' (masked)'}
+      </>
+    ),
     Pool: k.pool,
     Owner: k.member_id ?? 'none',
     Host: members.find((m) => m.member_id === k.member_id)?.host,

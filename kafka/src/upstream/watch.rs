@@ -16,7 +16,7 @@ use crate::{
     gateway::Gateway,
     versions::{missing_for_groups, supports},
 };
-use baton_node::{Node, QUICK_UPSTREAM_ANSWER};
+use baton_node::{Node, ProblemSource, QUICK_UPSTREAM_ANSWER};
 use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -81,7 +81,7 @@ async fn follow_nodes(gateway: Arc<Gateway>, node: Node) {
         let serving = cluster.nodes.iter().filter(|n| !n.draining && !n.lacks_upstream);
         let alive = serving.filter(|n| is_starting || n.alive && !node.is_unreachable(n.id));
         gateway.set_live_nodes(&gateway.config.addresses_of(alive.map(|n| n.id)));
-        node.set_problems(warnings::shown());
+        node.set_problems(ProblemSource::Upstream, warnings::shown());
         // A commit that waits for the upstream blocks the heartbeats behind it, and librdkafka's
         // request timeout is longer than its session. Clients may reconnect before the leaderships
         // have moved, so every check closes the connections again.

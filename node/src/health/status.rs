@@ -50,7 +50,7 @@ impl Inner {
         let is_drained = self.draining.load(Ordering::Acquire);
         let stall = self.stall();
         let gives_way = !is_drained && (self.gives_way() || stall.is_some());
-        let problems = lock(&self.problems).clone();
+        let problems = lock(&self.problems).values().flatten().cloned().collect();
         let profile = lock(&self.profile).clone();
         NodeStatus {
             http: self.config.http_advertise.clone(),

@@ -251,6 +251,13 @@ pub struct ClusterProblem {
     pub topics: Vec<TopicName>,
 }
 
+/// The part of the program that reports a [`ClusterProblem`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProblemSource {
+    Upstream,
+    Restore,
+}
+
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterStatus {

@@ -3,7 +3,7 @@
 use crate::{
     config::NodeConfig,
     locks::lock,
-    messages::status::{ClusterProblem, NodeProfile},
+    messages::status::{ClusterProblem, NodeProfile, ProblemSource},
     pacer::Pacer,
     raft_group::{META, RaftGroup},
     read_budget::ReadBudget,
@@ -104,7 +104,7 @@ pub struct Inner {
     pub outages: Mutex<Outages>,
     pub gateway: OnceLock<GatewayHandler>,
     /// See [`Node::set_problems`](crate::Node::set_problems).
-    pub problems: Mutex<Vec<ClusterProblem>>,
+    pub problems: Mutex<BTreeMap<ProblemSource, Vec<ClusterProblem>>>,
     pub profile: Mutex<NodeProfile>,
     pub pacer: Pacer,
     pub rounds: Arc<Rounds>,

@@ -69,13 +69,32 @@ fn a_marked_token_can_be_given_all_groups() {
 }
 
 #[test]
-fn the_prefix_of_an_ordinary_member_may_look_like_a_limit() {
-    for prefix in ["only:shop-", "only:"] {
-        let member = principal(Role::Member, prefix).allow_all_reads().expect("a member");
-        let line = principal_line(&member, "secret");
-        assert_eq!(open(&line).authenticate(Some("secret"), &[]), Ok(member.into()));
-        assert_eq!(open(&line).digest(), half_hash(line.as_bytes()), "as in Baton 0.4");
+fn a_mark_that_was_added_by_hand_limits_the_reads_of_every_credential() {
+    let hash = hex::encode(Sha256::digest("secret"));
+    for groups in ["only:shop-,web-", "only:shop-,only:web-", "shop-,only:web-"] {
+        let lines = [&format!("sha256:{hash}"), "certificate", "kafka"]
+            .map(|credential| format!("ann member {groups} {credential}\n"));
+        let file = open(&format!("{}* member {groups} kafka", lines.concat()));
+        for found in [
+            file.authenticate(Some("secret"), &[]).ok(),
+            file.authenticate(None, &["ann".into()]).ok(),
+            file.kafka_client(Some("ann")),
+            file.kafka_client(None),
+        ] {
+            let found = found.expect("a principal");
+            for role in [Role::Read, Role::Member] {
+                let allowed = [Some("shop-1"), Some("web-1"), Some("payroll"), None]
+                    .map(|group| found.check(role, group).is_ok());
+                assert_eq!(allowed, [true, true, false, false], "{groups}");
+            }
+        }
+        assert!(file.members_reading_all().is_empty());
     }
+    // Nodes of different versions compare this number.
+    let line = "ann member only:shop- certificate\n";
+    assert_eq!(open(line).digest(), half_hash(line.as_bytes()));
+    let file = open("ann member shop- kafka\nbob member * kafka\ncy read shop- kafka");
+    assert_eq!(file.members_reading_all(), ["ann".into()].into());
 }
 
 #[test]

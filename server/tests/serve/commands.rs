@@ -290,7 +290,7 @@ fn past_rebalances_can_be_narrowed_to_a_key() {
 }
 
 #[test]
-fn commands_mention_an_unknown_group_and_settings_that_remain() {
+fn commands_mention_an_unknown_group_and_an_unserved_pool() {
     let dir = Dir::new("notes");
     let (_node, http) = Node::single(&dir);
     let stderr_of = |line: &str| {
@@ -303,10 +303,6 @@ fn commands_mention_an_unknown_group_and_settings_that_remain() {
     stderr_of("keys add g acme");
     stderr_of("keys remove g acme");
     assert!(!stderr_of("keys remove g acme").contains("does not exist"));
-    assert!(!stderr_of("group delete g --keys --yes").contains("settings"));
-
-    stderr_of("keys add g acme");
-    stderr_of("group config g --set consumer.takeover.timeout.ms=500");
-    let note = stderr_of("group delete g --keys --yes");
-    assert!(note.contains("the same name: consumer.takeover.timeout.ms. "), "{note}");
+    assert_eq!(stderr_of("keys add g bolt"), "");
+    assert!(stderr_of("keys add g cato --pool EU").contains("No worker serves EU"));
 }

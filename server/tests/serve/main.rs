@@ -2,11 +2,13 @@
 
 mod addresses;
 mod commands;
+mod deletions;
 mod dev;
 mod files;
 mod forming;
 mod modes;
 mod passwords;
+mod returning_keys;
 mod run;
 mod stress;
 mod suspend;
@@ -96,6 +98,46 @@ impl Node {
             client.call(Method::POST, "/v1/upgrade/finish").ok()
         });
         (node, http)
+    }
+}
+
+/// A node, and an operator whose words contain no spaces.
+struct Operator {
+    node: Node,
+    http: String,
+    dir: Dir,
+}
+
+impl Operator {
+    fn start(name: &str) -> Operator {
+        let dir = Dir::new(name);
+        let (node, http) = Node::single(&dir);
+        Operator { node, http, dir }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        self.dir.baton(&Vec::from_iter(line.split(' ')), &[("BATON_SERVERS", &self.http)])
+    }
+
+    /// Runs a command that must print this text. Returns all that it has printed.
+    #[track_caller]
+    fn expect(&self, line: &str, succeeds: bool, text: &str) -> String {
+        let Output { status, stdout, stderr } = output(&mut self.command(line));
+        let printed = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
+        assert!(status.success() == succeeds && printed.contains(text), "{line}: {printed}");
+        printed
+    }
+
+    /// The member `m` joins, and stays without heartbeats. Returns the path of its leave.
+    fn join(&self, group: &str, mut join: Value) -> String {
+        let (client, incarnation) = (Client::plain(&self.http), "1".repeat(32));
+        client.extend_sessions(group);
+        join["incarnation"] = json!(incarnation);
+        join["member_epoch"] = json!(0);
+        let member = format!("/v1/groups/{group}/members/m");
+        let joined = client.send(Method::POST, &format!("{member}/heartbeat"), &join).unwrap();
+        let revision = &serde_json::from_str::<Value>(&joined).unwrap()["assignment_revision"];
+        format!("{member}?incarnation={incarnation}&assignment_revision={revision}")
     }
 }
 

@@ -35,6 +35,16 @@ fn new_data_is_private_even_in_a_public_volume() {
         let run = |args: &[&str]| dir.run(args, &[("BATON_SERVERS", &http)]).0;
         eventually("a key", || run(&["keys", "add", "billing", "secret-tenant"]));
         assert!(run(&["backup", backup]));
+        for line in ["backup -", "token create ann --role read --file principals"] {
+            let path = dir.0.join("redirected");
+            let file = File::create(&path).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
+            let mut command = without_umask(&dir, line);
+            Process::spawn(command.env("BATON_SERVERS", &http).stdout(file))
+                .unwrap()
+                .wait_for_success();
+            assert!(!is_public(&path) && path.metadata().unwrap().len() > 0, "{line}");
+        }
         node.stop();
     }
     assert!(output(&mut without_umask(&dir, "restore first --data restored")).status.success());

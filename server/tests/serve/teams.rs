@@ -117,3 +117,63 @@ fn a_worker_reads_what_token_create_says() {
     assert!(run(&shop, "keys list shop-1").0 && run(&payroll, "keys list shop-1").0);
     assert!(run(&shop, "keys list payroll").1.contains("limited to groups"));
 }
+
+#[test]
+fn only_a_caller_who_may_join_sees_the_credentials_in_values() {
+    let (dir, [http, peer]) = (Dir::new("masks"), addresses());
+    let callers = [
+        ("root --role=admin", true),
+        ("worker --role=member --groups=cameras", true),
+        ("router --role=member --groups=edge- --limit-reads=false", false),
+        ("scraper --role=read", false),
+    ]
+    .map(|(options, may_join)| {
+        let line = format!("token create --file=principals {options}");
+        let output = output(&mut dir.baton(&Vec::from_iter(line.split(' ')), &[]));
+        (String::from_utf8(output.stdout).unwrap(), may_join)
+    });
+    let options =
+        format!("--node-id 1 --data d --http {http} --peers 1={peer} --principals principals");
+    let _node = Node::with_options(&dir, &options);
+    let run = |token: &str, line: &str| {
+        let env = [("BATON_SERVERS", &*http), ("BATON_TOKEN", token)];
+        dir.run(&Vec::from_iter(line.split(' ')), &env)
+    };
+    let (root, masked) = (&callers[0].0, "rtsp://ann:***@door");
+    eventually("readiness", || {
+        run(root, "keys add cameras door old --value rtsp://ann:s3cret@door").0
+    });
+    assert!(run(root, "keys remove cameras old").0);
+    assert!(run(root, &format!("keys add cameras door --value {masked}")).1.contains("no change"));
+    let (is_done, printed) = run(root, &format!("keys add cameras yard --value {masked}"));
+    assert!(!is_done && printed.contains("only asterisks"), "{printed}");
+
+    // Every read of the API that the callers may send, with and without a key.
+    for (token, may_join) in &callers {
+        let credentials = Credentials { ca: None, token: Some(token.clone()) };
+        let http = HttpClient::new(vec![http.clone()], &credentials).unwrap();
+        let client = Client(tokio::runtime::Runtime::new().unwrap(), http);
+        let document = client.call(Method::GET, "/openapi.json").unwrap();
+        let document: Value = serde_json::from_str(&document).unwrap();
+        let mut with_value = 0;
+        for path in document["paths"].as_object().unwrap().keys().filter(|p| !p.ends_with("events"))
+        {
+            let path = path.replace("{group}", "cameras").replace("{key}", "door");
+            for query in ["", "?key=door"].into_iter().filter(|_| !path.contains('{')) {
+                let body = client.call(Method::GET, &format!("{path}{query}")).unwrap_or_default();
+                assert!(*may_join || !body.contains("s3cret"), "{path}: {body}");
+                if body.contains("rtsp://ann:") {
+                    assert_eq!(body.contains(r#""value_masked":true"#), !may_join, "{body}");
+                    with_value += 1;
+                }
+            }
+        }
+        assert!(with_value >= 3, "the list, the key and the removed keys");
+        let shown = if *may_join { "s3cret".into() } else { format!("{masked} (masked)") };
+        for line in
+            ["keys list cameras", "keys list cameras --removed", "keys describe cameras door"]
+        {
+            assert!(run(token, line).1.contains(&shown), "{line}");
+        }
+    }
+}

@@ -118,6 +118,7 @@ pub const DECIDE_LAYERS: Layers = &[
     &["crashes", "request_limits", "retention", "target"],
     &["conversion", "metadata"],
     &["key_options", "offsets"],
+    &["returning_keys"],
     &["keys", "subscription"],
     &["removal"],
     &["dead", "kafka_member", "kafka_offsets"],
@@ -230,8 +231,9 @@ const CLIENT_LAYERS: Layers = &[
 ];
 
 pub const CLI_LAYERS: Layers = &[
-    &["backup_file", "clock", "servers", "text"],
+    &["clock", "servers", "text"],
     &["key_list", "output", "unreachable"],
+    &["backup_file"],
     &["words"],
     &["api", "rebalances", "warm"],
     &["history", "lag"],

@@ -37,8 +37,10 @@ impl InheritanceChecker {
                 }
             }
             Record::Keys(change) => {
-                for (_, name, _) in change.put.iter().filter(|(_, name, _)| !has_number(name)) {
-                    if !(change.restores && g.removed_keys.contains_key(name)) {
+                // A key that returns starts fresh unless it is restored, even if it has an owner.
+                for (_, name, _) in change.put.iter().filter(|k| g.number_of(&k.1).is_none()) {
+                    let is_kept = has_number(name) || g.removed_keys.contains_key(name);
+                    if !(change.restores && is_kept) {
                         offsets.remove(name);
                     }
                 }

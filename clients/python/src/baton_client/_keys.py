@@ -25,7 +25,7 @@ class KeySpec:
 
     key: str
     value: str | None = None
-    """Configuration for its owner: at most 1 KiB, and no secret. "" removes the value."""
+    """Configuration for its owner: at most 1 KiB. "" removes the value."""
     pool: str | None = None
     """Only members that serve this pool get the key. A new key is in the pool `default`."""
     weight: int | None = None
@@ -52,6 +52,9 @@ class KeysChange:
     moved: list[str] = field(default_factory=list)
     """Existing keys that got another pool."""
     moved_count: int = 0
+    restored: list[str] = field(default_factory=list)
+    """Added keys that got back what they had when they were removed, such as their offsets."""
+    restored_count: int = 0
 
 
 @dataclass(frozen=True)
@@ -68,6 +71,8 @@ class KeyInfo:
     value: str | None = None
     pool: str | None = None
     """None for the default pool."""
+    value_masked: bool = False
+    """A credential in `value` is masked, because the caller may not join the group."""
 
 
 class Keys:
@@ -106,14 +111,15 @@ class Keys:
         restarts the key. Moving a working key to a pool without members needs `force`.
 
         A key that was removed within the last day gets its offset, value, pool, weight and
-        suspension back. With `restore=False`, it starts fresh.
+        suspension back. If it has an offset or an owner, another value needs `force`. With
+        `restore=False`, it starts fresh once its last owner has released it.
         """
         change = self._addition(names, KeySpec("", value, pool, weight), force, restore)
-        return _parse(KeysChange, change.run(timeout))
+        return _parse_change(change.run(timeout))
 
     def remove(self, names: str | Iterable[str], timeout: float = TIMEOUT_SECONDS) -> KeysChange:
         """Removes one or more keys, which can be restored for a day. Unknown names are ignored."""
-        return _parse(KeysChange, self._removal(names).run(timeout))
+        return _parse_change(self._removal(names).run(timeout))
 
     def replace(
         self,
@@ -128,7 +134,7 @@ class Keys:
         Removing more than half of the keys, or changing their values, needs `force`. So does moving
         a working key to a pool without members. `restore` is as in `add`.
         """
-        return _parse(KeysChange, self._replacement(names, force, restore).run(timeout))
+        return _parse_change(self._replacement(names, force, restore).run(timeout))
 
     def list(self, prefix: str = "", timeout: float = TIMEOUT_SECONDS) -> builtins.list[KeyInfo]:
         """The keys, ordered by name. They are read in pages of 1,000, each within `timeout`."""
@@ -160,13 +166,13 @@ class Keys:
     ) -> KeysChange:
         """`add` for asyncio."""
         change = self._addition(names, KeySpec("", value, pool, weight), force, restore)
-        return _parse(KeysChange, await change.run_async(timeout))
+        return _parse_change(await change.run_async(timeout))
 
     async def remove_async(
         self, names: str | Iterable[str], timeout: float = TIMEOUT_SECONDS
     ) -> KeysChange:
         """`remove` for asyncio."""
-        return _parse(KeysChange, await self._removal(names).run_async(timeout))
+        return _parse_change(await self._removal(names).run_async(timeout))
 
     async def replace_async(
         self,
@@ -177,7 +183,7 @@ class Keys:
         restore: bool = True,
     ) -> KeysChange:
         """`replace` for asyncio."""
-        return _parse(KeysChange, await self._replacement(names, force, restore).run_async(timeout))
+        return _parse_change(await self._replacement(names, force, restore).run_async(timeout))
 
     async def list_async(
         self, prefix: str = "", timeout: float = TIMEOUT_SECONDS
@@ -233,6 +239,12 @@ def _names(names: str | Iterable[str]) -> list[str]:
     if isinstance(names, str | bytes) or not isinstance(names, Iterable):
         return [check_name(names)]
     return [check_name(name) for name in names]
+
+
+def _parse_change(found: Json) -> KeysChange:
+    restored = found.get("restored") or {"count": 0, "keys": []}
+    names = [key["key"] for key in restored["keys"]]
+    return _parse(KeysChange, found | {"restored": names, "restored_count": restored["count"]})
 
 
 def _parse[T](kind: type[T], found: Json) -> T:

@@ -63,14 +63,23 @@ class Commit(Request):
             "metadata": metadata,
         }
         self.size = len(json.dumps(self.item))
-        try:
-            is_valid = type(offset) is int and 0 <= offset < 1 << 63
-            is_valid = is_valid and len(metadata.encode()) <= METADATA_BYTES
-        except AttributeError, UnicodeError:
-            is_valid = False
-        if not is_valid:
+        self.refusal = _refusal_of(offset, metadata)
+        if self.refusal is not None:
             # The server may refuse the whole request for it, so it gets one to itself.
             self.size = BATCH_BYTES
+
+
+def _refusal_of(offset: int, metadata: str) -> str | None:
+    """The code with which the server refuses such a commit from any member."""
+    try:
+        size = len(metadata.encode())
+    except AttributeError, UnicodeError:
+        return "INVALID_FIELD"
+    if type(offset) is not int or not -(1 << 63) <= offset < 1 << 63:
+        return "INVALID_FIELD"
+    if offset < 0:
+        return "INVALID_OFFSET"
+    return "OFFSET_METADATA_TOO_LARGE" if size > METADATA_BYTES else None
 
 
 class Requests:
@@ -173,7 +182,7 @@ class Requests:
             if (found := await self._try(batch, "PUT", self._path, body)) is not None:
                 codes = {(r["topic"], r["partition"]): r["code"] for r in found["results"]}
                 for request in batch:
-                    request.answer(_commit_error(request, codes[request.partition]) or found)
+                    request.answer(commit_error(request, codes[request.partition]) or found)
         self._is_committing = False
 
     def _next_batch(self) -> list[Commit]:
@@ -227,7 +236,7 @@ def _answer_reads(reads: list[Read], found: Json) -> None:
         read.answer(offsets.get(read.key or read.partition, {}))
 
 
-def _commit_error(request: Commit, code: str | None) -> BatonError | None:
+def commit_error(request: Commit, code: str | None) -> BatonError | None:
     if code == "STALE_TOKEN":
         return Lost(f"another process owns {request.name}", code=code)
     if code is not None:

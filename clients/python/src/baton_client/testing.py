@@ -1,11 +1,11 @@
 """Helpers for unit-testing a handler without a server."""
 
-from ._errors import Lost
+from ._errors import Lost, Refused
 from ._guard import KEYS_TOPIC, Guard
 from ._loading import Upcoming
 from ._machine import Json
 from ._member import Member as Member
-from ._requests import Commit, Read
+from ._requests import Commit, Read, commit_error
 from ._tasks import NEVER
 
 
@@ -24,6 +24,11 @@ class _Owner:
         if isinstance(request, Commit):
             if self.guard._is_stopped:
                 raise Lost(f"another process owns {self.guard}")
+            if request.refusal == "INVALID_FIELD":
+                text = "the offset must be a 64-bit integer, and the metadata must be text"
+                raise Refused(text, code=request.refusal)
+            if error := commit_error(request, request.refusal):
+                raise error
             self._stored = request.item
         request.answer(self._stored)
 

@@ -30,6 +30,9 @@ impl MemoryOffset {
         if guard.check().is_err() {
             return Err(rejection(code::STALE_TOKEN.into(), offset, &guard.to_string()));
         }
+        if offset < 0 {
+            return Err(rejection(code::INVALID_OFFSET.into(), offset, &guard.to_string()));
+        }
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(offset);
         Ok(())
     }

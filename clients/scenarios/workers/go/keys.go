@@ -15,9 +15,10 @@ func changeKeys(ctx context.Context) {
 	var running sync.WaitGroup
 	for request := range strings.FieldsSeq(os.Getenv("CHANGES")) {
 		running.Go(func() {
-			if err := change(ctx, strings.Split(request, ":")); err != nil {
+			if result, err := change(ctx, strings.Split(request, ":")); err != nil {
 				fmt.Println("changed", request, codeOf(err))
 			} else {
+				fmt.Println("restored", request, result.RestoredCount, strings.Join(result.Restored, " "))
 				fmt.Println("changed", request, "ok")
 			}
 		})
@@ -25,10 +26,10 @@ func changeKeys(ctx context.Context) {
 	running.Wait()
 }
 
-func change(ctx context.Context, words []string) error {
+func change(ctx context.Context, words []string) (baton.KeysChange, error) {
 	keys, err := baton.NewKeys(words[0], baton.Connection{})
 	if err != nil {
-		return err
+		return baton.KeysChange{}, err
 	}
 	if len(words) > 2 {
 		keys = keys.WithRestore(false)
@@ -41,15 +42,14 @@ func change(ctx context.Context, words []string) error {
 	red, blue := "red", "blue"
 	switch words[1] {
 	case "add-spec":
-		_, err = keys.AddSpecs(ctx, []baton.KeySpec{{Key: "acme", Value: &red, Pool: "eu", Weight: 2}}, true)
+		return keys.AddSpecs(ctx, []baton.KeySpec{{Key: "acme", Value: &red, Pool: "eu", Weight: 2}}, true)
 	case "replace-spec":
-		_, err = keys.ReplaceSpecs(ctx, []baton.KeySpec{{Key: "acme", Value: &blue}, {Key: "bolt"}}, true)
+		return keys.ReplaceSpecs(ctx, []baton.KeySpec{{Key: "acme", Value: &blue}, {Key: "bolt"}}, true)
 	case "add":
-		_, err = keys.Add(ctx, "acme")
+		return keys.Add(ctx, "acme")
 	case "remove":
-		_, err = keys.Remove(ctx, "acme")
+		return keys.Remove(ctx, "acme")
 	default:
-		_, err = keys.Replace(ctx, []string{"acme", "bolt"}, false)
+		return keys.Replace(ctx, []string{"acme", "bolt"}, false)
 	}
-	return err
 }

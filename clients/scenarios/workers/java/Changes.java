@@ -17,7 +17,7 @@ final class Changes {
   private static String change(String[] words) {
     Keys keys = words.length > 2 ? new Keys(words[0]).withRestore(false) : new Keys(words[0]);
     try {
-      switch (words[1]) {
+      Keys.Change result = switch (words[1]) {
         case "add" -> keys.add(List.of("acme"));
         case "remove" -> keys.remove(List.of("acme"));
         case "add-spec" -> keys.addSpecs(List.of(new Spec("acme", "red", "eu", 2)), true);
@@ -25,7 +25,9 @@ final class Changes {
             List.of(new Spec("acme", "blue", null, null), new Spec("bolt", null, null, null)),
             true);
         default -> keys.replace(List.of("acme", "bolt"), false);
-      }
+      };
+      String names = String.join(" ", result.restored());
+      Worker.print("restored", String.join(":", words), result.restoredCount(), names);
       return "ok";
     } catch (BatonException e) {
       return e.code();

@@ -14,7 +14,7 @@ const LISTENER: &str = r#"
 fn each_process_gets_one_sigterm_and_only_the_command_gets_other_signals() {
     let cluster = Cluster::start();
     fs::write(cluster.dir.path("listener"), LISTENER).unwrap();
-    for (scope, option) in [("group", ""), ("command", " --stop-scope command")] {
+    for (scope, option) in [("group", " --stop-scope group"), ("command", "")] {
         let options = format!("--singleton job --stop-timeout 10m{option}");
         let mut worker = cluster.worker(scope, &options, "exec sh listener top middle bottom");
         let [top, middle, bottom] = ["top", "middle", "bottom"].map(|n| started(&mut worker, n));

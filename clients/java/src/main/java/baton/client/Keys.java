@@ -29,8 +29,8 @@ public final class Keys {
    * A key with its details. An existing key keeps those that are null.
    *
    * @param key the name
-   * @param value configuration for the key's owner: at most 1 KiB, and no secret. A new value
-   *     restarts the key, and an empty one removes the value
+   * @param value configuration for the key's owner: at most 1 KiB. A new value restarts the key,
+   *     and an empty one removes the value
    * @param pool only members that serve it get the key. A new key is in the pool "default"
    * @param weight the key's load relative to the others
    */
@@ -45,34 +45,21 @@ public final class Keys {
   /**
    * What a change did, and the number of keys after it. Each list has the first 1,000 names.
    * Existing keys are "changed" if they got another value, and "moved" if they got another pool.
+   * Added keys are "restored" if they got back what they had when they were removed.
    */
   public record Change(
       long count, List<String> added, long addedCount, List<String> removed, long removedCount,
       List<String> reweighted, long reweightedCount, List<String> changed, long changedCount,
-      List<String> moved, long movedCount) {
-    /** A change of neither values nor pools. */
-    public Change(
-        long count, List<String> added, long addedCount, List<String> removed, long removedCount,
-        List<String> reweighted, long reweightedCount) {
-      this(count, added, addedCount, removed, removedCount, reweighted, reweightedCount,
-          List.of(), 0, List.of(), 0);
-    }
-  }
+      List<String> moved, long movedCount, List<String> restored, long restoredCount) {}
 
   /**
    * A key with its owner. Without an owner, the member id and the address are null. So are a
-   * missing value and the default pool.
+   * missing value and the default pool. A credential in the value is masked if the caller may not
+   * join the group.
    */
   public record Info(
       String key, long weight, String state, String memberId, String address, long token,
-      OptionalLong offset, String value, String pool) {
-    /** A key in the default pool, without a value. */
-    public Info(
-        String key, long weight, String state, String memberId, String address, long token,
-        OptionalLong offset) {
-      this(key, weight, state, memberId, address, token, offset, null, null);
-    }
-  }
+      OptionalLong offset, String value, String pool, boolean valueMasked) {}
 
   private final Client client;
   private final String groupPath;
@@ -99,7 +86,7 @@ public final class Keys {
   /**
    * Returns a {@code Keys} that shares these connections. By default, a key that is added within a
    * day of its removal gets its offset, value, pool, weight and suspension back. With false, it
-   * starts fresh.
+   * starts fresh once its last owner has released it.
    */
   public Keys withRestore(boolean restore) {
     return new Keys(this, restore);
@@ -130,7 +117,8 @@ public final class Keys {
 
   /**
    * Like {@link #add(Collection)}, and sets values, pools and weights. Moving a working key to a
-   * pool without members needs {@code force}.
+   * pool without members needs {@code force}. So does restoring a key with another value, if it has
+   * an offset or an owner.
    */
   public Change addSpecs(Collection<Spec> keys, boolean force) throws InterruptedException {
     return changeSpecs("PATCH", "add", keys, force);
@@ -155,7 +143,7 @@ public final class Keys {
               k.text("key"), k.number("weight"), k.text("state"), k.text("member_id"),
               k.text("address"), k.number("token"),
               k.has("offset") ? OptionalLong.of(k.number("offset")) : OptionalLong.empty(),
-              k.text("value"), k.text("pool")));
+              k.text("value"), k.text("pool"), k.is("value_masked")));
         }
         query = page.has("next") ? "?page=" + Client.escape(page.text("next")) : null;
       }
@@ -194,10 +182,13 @@ public final class Keys {
     client.followMajority();
     try {
       Json r = new TicketedChange(client, groupPath + "/tickets", request).run(end);
+      Json restored = r.get("restored");
       return new Change(
           r.number("count"), r.texts("added"), r.number("added_count"), r.texts("removed"),
           r.number("removed_count"), r.texts("reweighted"), r.number("reweighted_count"),
-          r.texts("changed"), r.number("changed_count"), r.texts("moved"), r.number("moved_count"));
+          r.texts("changed"), r.number("changed_count"), r.texts("moved"), r.number("moved_count"),
+          restored.list("keys").stream().map(key -> key.text("key")).toList(),
+          restored.number("count"));
     } catch (Failure failure) {
       throw new BatonException(failure);
     }
