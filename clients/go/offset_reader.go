@@ -64,12 +64,13 @@ func (r *offsetReader) read(ctx context.Context, place hook.Place) (offsetEntry,
 	r.add(read)
 	defer r.remove(read)
 	var backoff transport.Backoff
+	limit := transport.Attempt
 	for ctx.Err() == nil && r.ctx.Err() == nil {
 		select {
 		case entry := <-read.found:
 			return entry, nil
 		case r.turns <- struct{}{}:
-			entry, failure := r.attempt(ctx, place, &backoff)
+			entry, failure := r.attempt(ctx, place, &limit, &backoff)
 			<-r.turns
 			if failure == nil || !failure.Retriable {
 				return entry, errorOf(failure)
@@ -84,9 +85,9 @@ func (r *offsetReader) read(ctx context.Context, place hook.Place) (offsetEntry,
 	return offsetEntry{}, ErrNoAnswer.with("%w", errors.Join(ctx.Err(), errorOf(r.failure.Load())))
 }
 
-// attempt reads one offset, and pauses if that has to be retried.
+// attempt reads one offset. If that has to be retried, it updates the limit and pauses.
 func (r *offsetReader) attempt(
-	ctx context.Context, place hook.Place, backoff *transport.Backoff,
+	ctx context.Context, place hook.Place, limit *time.Duration, backoff *transport.Backoff,
 ) (offsetEntry, *transport.Failure) {
 	for r.isPaused.Load() && ctx.Err() == nil {
 		time.Sleep(backlogPoll)
@@ -95,7 +96,9 @@ func (r *offsetReader) attempt(
 	if place.Key == "" {
 		query = url.Values{"topic": {place.Topic}, "partition": {strconv.Itoa(place.Partition)}}
 	}
-	found, failure := r.fetch(ctx, query, transport.Attempt)
+	began := time.Now()
+	found, failure := r.fetch(ctx, query, transport.Attempt, *limit)
+	*limit = transport.LimitAfterFailure(*limit, began)
 	if ctx.Err() == nil {
 		r.failure.Store(failure)
 	}
@@ -109,11 +112,11 @@ func (r *offsetReader) attempt(
 }
 
 func (r *offsetReader) fetch(
-	ctx context.Context, query url.Values, timeout time.Duration,
+	ctx context.Context, query url.Values, first, limit time.Duration,
 ) (map[hook.Place]offsetEntry, *transport.Failure) {
 	var response struct{ Offsets []offsetEntry }
-	request := transport.Request{Method: http.MethodGet, Path: r.path + "?" + query.Encode(), Timeout: timeout}
-	failure := r.client.Do(ctx, request, &response)
+	request := transport.Request{Method: http.MethodGet, Path: r.path + "?" + query.Encode(), Timeout: first}
+	failure := r.client.Do(ctx, request.WithLimit(limit), &response)
 	if failure == nil && response.Offsets == nil {
 		failure = transport.NoAnswer(errors.New("the response did not come from Baton"))
 	}
@@ -164,7 +167,7 @@ func (r *offsetReader) clearBacklog() {
 			continue
 		}
 		r.isPaused.Store(len(reads) > largeBacklog && !r.hasTopicReadFailed.Load())
-		found, failure := r.fetch(r.ctx, url.Values{"topic": {topic}}, topicReadTimeout)
+		found, failure := r.fetch(r.ctx, url.Values{"topic": {topic}}, topicReadTimeout, topicReadTimeout)
 		r.isPaused.Store(false)
 		r.hasTopicReadFailed.Store(failure != nil)
 		if failure == nil {

@@ -48,18 +48,18 @@ type offsets struct {
 func newOffsets(ctx context.Context, client *transport.Client, group string) *offsets {
 	o, path := &offsets{}, transport.GroupPath(group)+"/offsets"
 	o.commits.ctx = ctx
-	o.commits.send = func(batch []offsetEntry) ([]offsetEntry, *transport.Failure) {
+	o.commits.send = func(batch []offsetEntry, limit time.Duration) ([]offsetEntry, *transport.Failure) {
 		identity := o.identity.Load()
 		body := map[string]any{
 			"member_id":   identity[0],
 			"incarnation": identity[1],
 			"commit_seq":  o.sequence.Add(1),
-			"timeout_ms":  transport.Attempt.Milliseconds(),
+			"timeout_ms":  limit.Milliseconds(),
 			"offsets":     batch,
 		}
 		var response struct{ Results []offsetEntry }
 		request := transport.Request{Method: http.MethodPut, Path: path, Body: body, Timeout: transport.Attempt}
-		failure := client.Do(ctx, request, &response)
+		failure := client.Do(ctx, request.WithLimit(limit), &response)
 		for i := range response.Results {
 			response.Results[i].Key = ""
 		}
@@ -116,7 +116,7 @@ func chooseCommits(waiting []*offsetCall) (batch []*offsetCall) {
 type batcher struct {
 	// ctx ends with the member.
 	ctx  context.Context
-	send func([]offsetEntry) ([]offsetEntry, *transport.Failure)
+	send func([]offsetEntry, time.Duration) ([]offsetEntry, *transport.Failure)
 
 	mu        sync.Mutex
 	waiting   []*offsetCall
@@ -130,10 +130,27 @@ type offsetCall struct {
 	err           error
 	done          chan struct{}
 	isOver        atomic.Bool
+	// limit is that of its next attempt. deadline is zero if its context has none.
+	limit    time.Duration
+	deadline time.Time
+}
+
+// timeLimit is the limit of a shared attempt: the longest that one of its callers can use.
+func timeLimit(batch []*offsetCall) time.Duration {
+	longest := transport.Attempt
+	for _, call := range batch {
+		usable := call.limit
+		if !call.deadline.IsZero() {
+			usable = min(usable, time.Until(call.deadline))
+		}
+		longest = max(longest, usable)
+	}
+	return longest
 }
 
 func (b *batcher) do(ctx context.Context, entry offsetEntry) (offsetEntry, error) {
-	call := &offsetCall{entry: entry, done: make(chan struct{})}
+	call := &offsetCall{entry: entry, done: make(chan struct{}), limit: transport.Attempt}
+	call.deadline, _ = ctx.Deadline()
 	defer call.isOver.Store(true)
 	b.mu.Lock()
 	b.waiting = append(b.waiting, call)
@@ -170,12 +187,16 @@ func (b *batcher) run() {
 		for i, call := range batch {
 			entries[i] = call.entry
 		}
-		results, failure := b.send(entries)
+		began := time.Now()
+		results, failure := b.send(entries, timeLimit(batch))
 		if failure == nil && results == nil {
 			failure = transport.NoAnswer(errors.New("the response did not come from Baton"))
 		}
 		if failure != nil && failure.Retriable {
 			b.failure.Store(failure)
+			for _, call := range batch {
+				call.limit = transport.LimitAfterFailure(call.limit, began)
+			}
 			time.Sleep(backoff.Pause(failure))
 			continue
 		}

@@ -1,5 +1,6 @@
 """A worker makes way for an overloaded node. `cargo xtask soak overload` overloads real ones."""
 
+import json
 import time
 from itertools import pairwise
 
@@ -91,3 +92,19 @@ def test_a_starting_worker_waits_longer_for_addresses_that_have_timed_out(server
         a.intercept = b.intercept = delay
         worker("offsets", TOPIC="", BATON_SERVERS=f"{a.url},{b.url}").wait_for("error")
         assert a.heartbeats or b.heartbeats
+
+
+def test_a_commit_gets_twice_the_time_after_a_timeout(server, worker, name):
+    server.set_keys(name, ["acme"])
+    limits = []
+
+    def delay_commits(request):
+        if request.method == "PUT" and len(limits) < 3:
+            limits.append(json.loads(request.body)["timeout_ms"])
+            time.sleep(1.7 if len(limits) < 3 else 0)
+
+    with Ingress(server.address) as ingress:
+        ingress.intercept = delay_commits
+        worker("offsets", TOPIC="", BATON_SERVERS=ingress.url).wait_for("error")
+    # Some libraries also send the handler's next commit, whose offset is invalid.
+    assert limits in ([1_500, 3_000], [1_500, 3_000, 1_500])

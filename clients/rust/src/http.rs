@@ -86,6 +86,7 @@ pub struct HttpClient {
     selector: Arc<Mutex<NodeSelector>>,
     identity: Arc<Mutex<Identity>>,
     resolver: baton_security::Resolver,
+    waits_for_room: bool,
 }
 /// How to treat a request that is dropped before its response.
 #[derive(Clone, Copy, PartialEq)]
@@ -123,9 +124,14 @@ impl HttpClient {
             token: token.map(Arc::new),
             idle: Arc::default(),
             resolver: baton_security::Resolver::default(),
+            waits_for_room: true,
             identity: Arc::new(Mutex::new(Identity::new(&nodes))),
             selector: Arc::new(Mutex::new(NodeSelector::new(nodes))),
         })
+    }
+    /// Returns STATE_BUDGET_EXCEEDED at once, instead of retrying until the cluster has room.
+    pub fn reporting_full_budget(self) -> HttpClient {
+        HttpClient { waits_for_room: false, ..self }
     }
     /// Takes the token from this file for each request.
     pub(crate) fn with_token_file(self, path: std::path::PathBuf) -> Result<HttpClient, Error> {
@@ -234,15 +240,16 @@ impl HttpClient {
         self.call_with_tickets(Outgoing::new(method, path, body), ATTEMPT_TIMEOUT, limit).await
     }
     /// As [`call`](Self::call), for a member's commit. Its number orders it, so it needs no ticket.
+    /// `request` gets the time limit of the attempt.
     pub(crate) async fn call_as_member(
         &self,
-        request: Outgoing,
+        request: impl Fn(Duration) -> Result<Outgoing, Error>,
         limit: Duration,
     ) -> Result<Reply, Error> {
         self.retry(request, None, ATTEMPT_TIMEOUT, limit).await
     }
-    /// As [`call`](Self::call), for a change of many keys. An attempt has 10 s, and 2 s more for
-    /// each MiB of the body. There is time for three.
+    /// As [`call`](Self::call), for a change of many keys. The first attempt has 10 s, and 2 s
+    /// more for each MiB of the body. The call has three times as long.
     pub async fn call_slowly(
         &self,
         method: Method,
@@ -259,6 +266,7 @@ impl HttpClient {
         limit: Duration,
     ) -> Result<Reply, Error> {
         let mut tickets = Tickets::of(&request);
+        let request = |_| Ok(request.clone());
         let result = self.retry(request, tickets.as_mut(), attempt_timeout, limit).await;
         if let Some(tickets) = tickets {
             Box::pin(tickets.settle(self)).await;
@@ -267,12 +275,13 @@ impl HttpClient {
     }
     async fn retry(
         &self,
-        mut request: Outgoing,
+        request_for: impl Fn(Duration) -> Result<Outgoing, Error>,
         mut tickets: Option<&mut Tickets>,
         attempt_timeout: Duration,
         limit: Duration,
     ) -> Result<Reply, Error> {
         let limit = self.wait_for_cluster(limit).await?;
+        let mut request = request_for(limit.min(attempt_timeout))?;
         let mut attempts = Attempts::new(self.selector().in_turn(), &request, limit);
         attempts.attempt_timeout = attempt_timeout;
         if self.selector().is_rejected {
@@ -282,7 +291,7 @@ impl HttpClient {
             let address = self.target();
             let fetched = match &mut tickets {
                 Some(tickets) => {
-                    let timeout = attempts.time_left().min(attempt_timeout);
+                    let timeout = attempts.time_left().min(attempts.attempt_timeout);
                     // Boxed, or the nested futures exceed the compiler's recursion limit.
                     Box::pin(tickets.replace(self, &address, attempts.time_limit(), timeout)).await
                 }
@@ -304,9 +313,16 @@ impl HttpClient {
             if attempts.token_retries == 0 && result.as_ref().is_ok_and(|r| r.status == 401) {
                 self.selector().is_rejected = true;
             }
+            if let Some(reply) =
+                result.as_ref().ok().filter(|r| r.status == 429 && !self.waits_for_room)
+                && reply.problem().code == baton_api_types::code::STATE_BUDGET_EXCEEDED
+            {
+                return Err(Error::Refused(Box::new(reply.problem())));
+            }
             if let Some(reply) = attempts.next(&address, result, is_sent).await? {
                 return Ok(reply);
             }
+            request = request_for(attempts.time_limit())?;
         }
     }
 }

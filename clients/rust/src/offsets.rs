@@ -77,15 +77,17 @@ impl Offsets {
             leader_epoch: None,
             key: None,
         });
-        let request = CommitRequest {
-            member_id: Some(identity.member_id),
-            incarnation: Some(hex128(identity.incarnation)),
-            commit_seq: Some(identity.commit_seq),
-            timeout_ms: Some((limit.as_millis() as u64).clamp(1, 1_500)),
-            offsets: offsets.collect(),
-        };
         let path = format!("/v1/groups/{}/offsets", escape(&self.group));
-        let request = Outgoing::new(Method::PUT, &path, Some(json(&request)?));
+        let request = |attempt: Duration| {
+            let body = CommitRequest {
+                member_id: Some(identity.member_id.clone()),
+                incarnation: Some(hex128(identity.incarnation)),
+                commit_seq: Some(identity.commit_seq),
+                timeout_ms: Some((attempt.as_millis() as u64).max(1)),
+                offsets: offsets.clone().collect(),
+            };
+            Ok(Outgoing::new(Method::PUT, &path, Some(json(&body)?)))
+        };
         let reply = self.http.call_as_member(request, limit).await?;
         Ok(read::<CommitResponse>(&reply)?.results)
     }

@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs';
 import * as http from 'node:http';
 import * as https from 'node:https';
 import { setTimeout as delay } from 'node:timers/promises';
+import { limitAfterFailure } from './attempts.js';
 import { describe, invalidSetting } from './errors.js';
 import { CLUSTER_HEADER, Identity } from './identity.js';
 import { Resolver } from './lookup.js';
@@ -34,7 +35,7 @@ const RESULT_FIELDS: [RegExp, string][] = [
   [/^POST \/v1\/groups\/[^/]+\/tickets/, 'ticket'],
   [/^GET \/v1\/topics\//, 'partitions'],
 ];
-/** The time limit of one attempt of a request that is retried, and the pause before the next. */
+/** The time limit of the first attempt of a request that is retried, and the pause before the next. */
 export const ATTEMPT_MS = 1_500;
 export const RETRY_MS = 200;
 
@@ -75,6 +76,8 @@ interface RequestOptions {
   ticket?: string | undefined;
   /** When a survey before the request ends at the latest, as `performance.now`. */
   end?: number;
+  /** A shorter time limit for a new connection. */
+  connectMs?: number;
 }
 interface Request {
   method: string;
@@ -82,6 +85,7 @@ interface Request {
   content: string;
   headers: Record<string, string>;
   signal: AbortSignal;
+  onConnected?: () => void;
 }
 
 /** Reads `host:port` or a URL. `tls` is for an address without a scheme. */
@@ -205,6 +209,10 @@ export class Client {
     };
     // Not `AbortSignal.timeout`: the garbage collector can take its timer away.
     const timer = setTimeout(abort, timeout);
+    const connecting = setTimeout(abort, Math.min(options.connectMs ?? timeout, timeout)).unref();
+    const onConnected = (): void => {
+      clearTimeout(connecting);
+    };
     if (this.mode.isBackground) timer.unref();
     options.signal?.addEventListener('abort', abort);
     this.#readToken();
@@ -215,7 +223,7 @@ export class Client {
       ...(cluster ? { [CLUSTER_HEADER]: cluster } : {}),
       ...(options.ticket ? { 'x-baton-ticket': options.ticket } : {}),
     };
-    const request = { method, path, content, headers, signal: end.signal };
+    const request = { method, path, content, headers, signal: end.signal, onConnected };
     const calls = this.#servers.slice(0, options.hedged ? undefined : 1).map(async (_, i) => {
       if (i > 0) await delay((i * timeout) / HEDGE_FRACTION, undefined, { signal: end.signal });
       return this.#ask((first + i) % this.#servers.length, request);
@@ -232,6 +240,7 @@ export class Client {
       return noAnswer(`no answer from ${this.settings.servers[first] ?? ''}: ${reason}`);
     } finally {
       clearTimeout(timer);
+      clearTimeout(connecting);
       options.signal?.removeEventListener('abort', abort);
       abort();
     }
@@ -248,9 +257,12 @@ export class Client {
     const end = performance.now() + ms;
     const refusal = await this.chooseCluster(end);
     if (refusal) return refusal;
-    for (;;) {
-      const answer = await this.request(method, path, body, attempt);
+    for (let limit = attempt; ;) {
+      const began = performance.now();
+      const timeout = Math.max(Math.min(limit, end - began), attempt);
+      const answer = await this.request(method, path, body, timeout, { connectMs: attempt });
       if (!answer.failure?.retriable || performance.now() + RETRY_MS >= end) return answer;
+      limit = limitAfterFailure(limit, began);
       await delay(RETRY_MS);
     }
   }
@@ -389,7 +401,7 @@ export class Client {
 
   async #exchange(
     { hostname, port, tls, prefix }: Server,
-    { method, path, content, headers: given, signal }: Request,
+    { method, path, content, headers: given, signal, onConnected }: Request,
   ): Promise<{ response: http.IncomingMessage; text: string; disconnect: () => void }> {
     const headers = {
       'content-type': 'application/json',
@@ -403,6 +415,10 @@ export class Client {
         ? https.request({ ...options, agent: this.#agents.https, ca: this.#ca })
         : http.request({ ...options, agent: this.#agents.http });
       if (this.mode.isBackground) request.on('socket', (socket) => socket.unref());
+      request.on('socket', (socket) => {
+        if (request.reusedSocket) onConnected?.();
+        else socket.once(tls ? 'secureConnect' : 'connect', () => onConnected?.());
+      });
       request.on('response', resolve).on('error', reject).end(content);
     });
     const { socket } = response;

@@ -1,6 +1,7 @@
 // Commits and reads of offsets, on the lease thread. Commits share requests, and reads run a few at
 // a time, so that thousands of partitions do not take the heartbeats' sockets.
 import { setTimeout as delay } from 'node:timers/promises';
+import { limitAfterFailure } from './attempts.js';
 import { ATTEMPT_MS, noAnswer, type Answer, type Client, type Failure } from './http.js';
 import { hex128, type Machine } from './machine.js';
 import { key } from './machine/partition.js';
@@ -21,9 +22,17 @@ const BACKLOG_MS = 1_000;
 const LARGE_BACKLOG = 1_000;
 const BACKLOG_POLL_MS = 200;
 
+interface Call {
+  finish: (answer: Answer) => void;
+  /** The limit of its next attempt. */
+  limit: number;
+  /** When its caller stops waiting, as `performance.now`. */
+  end: number;
+}
+
 /** Serves items in order and in batches, and retries each until its time is over. */
 class Queue<T extends Place> {
-  readonly #waiting = new Map<T, (answer: Answer) => void>();
+  readonly #waiting = new Map<T, Call>();
   #failure: Failure | undefined;
   readonly #sending = new Set<T>();
   #runners = 0;
@@ -33,7 +42,7 @@ class Queue<T extends Place> {
     /** Chooses the next batch from the waiting items. */
     private readonly choose: (unsent: Iterable<T>) => T[],
     /** Resolves to an object with one entry for each partition in `field`. */
-    private readonly send: (batch: T[]) => Promise<Answer>,
+    private readonly send: (batch: T[], limit: number) => Promise<Answer>,
     private readonly field: string,
     /** Equal for an item and its entry. */
     private readonly id: (place: Place) => string,
@@ -64,7 +73,7 @@ class Queue<T extends Place> {
           last ? { failure: { ...last, message: `${late}: ${last.message}` } } : noAnswer(late),
         );
       }, timeout);
-      this.#waiting.set(item, finish);
+      this.#waiting.set(item, { finish, limit: ATTEMPT_MS, end: performance.now() + timeout });
       if (this.#runners < this.runnersMax) void this.#run();
     });
   }
@@ -77,7 +86,7 @@ class Queue<T extends Place> {
     this.#backoff.reset();
     const found = new Map((entries as Place[]).map((e) => [this.id(e), e]));
     for (const item of batch) {
-      this.#waiting.get(item)?.({ body: { ...found.get(this.id(item)) } });
+      this.#waiting.get(item)?.finish({ body: { ...found.get(this.id(item)) } });
     }
     return true;
   }
@@ -88,13 +97,18 @@ class Queue<T extends Place> {
       const batch = this.choose(this.unsent());
       if (batch.length === 0) break;
       for (const item of batch) this.#sending.add(item);
-      const answer = await this.send(batch);
+      const began = performance.now();
+      const calls = batch.flatMap((item) => this.#waiting.get(item) ?? []);
+      // The attempt gets the longest time that one of its callers can use.
+      const usable = calls.map(({ limit, end }) => Math.floor(Math.min(limit, end - began)));
+      const answer = await this.send(batch, Math.max(ATTEMPT_MS, ...usable));
+      for (const call of calls) call.limit = limitAfterFailure(call.limit, began);
       for (const item of batch) this.#sending.delete(item);
       if (this.resolve(batch, answer)) continue;
       const failure = answer.failure ?? noAnswer('the response did not come from Baton').failure;
       this.#failure = failure.retriable ? failure : undefined;
       if (failure.retriable) await delay(this.#backoff.pause(failure.problem));
-      else for (const item of batch) this.#waiting.get(item)?.({ failure });
+      else for (const item of batch) this.#waiting.get(item)?.finish({ failure });
     }
     this.#runners -= 1;
   }
@@ -103,13 +117,13 @@ class Queue<T extends Place> {
 export class Offsets {
   readonly commits = new Queue<Commit>(
     chooseCommits,
-    (batch) => this.#commit(batch),
+    (batch, limit) => this.#commit(batch, limit),
     'results',
     (place) => key(place.topic, place.partition),
   );
   readonly #reads = new Queue<Place>(
     ([first]) => (first ? [first] : []),
-    (batch) => this.#readOne(batch),
+    (batch, limit) => this.#readOne(batch, limit),
     'offsets',
     idOf,
     READERS_MAX,
@@ -133,23 +147,25 @@ export class Offsets {
     return answer;
   }
 
-  #commit(offsets: Commit[]): Promise<Answer> {
+  #commit(offsets: Commit[], limit: number): Promise<Answer> {
     const body = {
       member_id: this.machine.config.member_id,
       incarnation: hex128(this.machine.incarnation),
       // The server refuses a late copy of an earlier request by this number.
       commit_seq: ++this.#sequence,
-      timeout_ms: ATTEMPT_MS,
+      timeout_ms: limit,
       offsets,
     };
-    return this.client.request('PUT', `${this.groupPath}/offsets`, body, ATTEMPT_MS);
+    return this.client.request('PUT', `${this.groupPath}/offsets`, body, limit, {
+      connectMs: ATTEMPT_MS,
+    });
   }
 
-  async #readOne([place]: Place[]): Promise<Answer> {
+  async #readOne([place]: Place[], limit: number): Promise<Answer> {
     await this.#pause;
-    if (place?.key !== undefined) return this.#fetch({ key: place.key }, ATTEMPT_MS);
+    if (place?.key !== undefined) return this.#fetch({ key: place.key }, limit, ATTEMPT_MS);
     const query = { topic: place?.topic ?? '', partition: String(place?.partition) };
-    return this.#fetch(query, ATTEMPT_MS);
+    return this.#fetch(query, limit, ATTEMPT_MS);
   }
 
   async #clearBacklogs(): Promise<void> {
@@ -173,9 +189,9 @@ export class Offsets {
     this.#isWatching = false;
   }
 
-  #fetch(query: Record<string, string>, timeout: number): Promise<Answer> {
+  #fetch(query: Record<string, string>, timeout: number, connectMs = timeout): Promise<Answer> {
     const path = `${this.groupPath}/offsets?${new URLSearchParams(query).toString()}`;
-    return this.client.request('GET', path, undefined, timeout);
+    return this.client.request('GET', path, undefined, timeout, { connectMs });
   }
 }
 

@@ -3,6 +3,7 @@
 // Each attempt carries a one-use ticket from the group's leader. Fetching the next ticket invalidates
 // the last one. If the call fails instead, it waits until the last ticket has expired.
 import { setTimeout as delay } from 'node:timers/promises';
+import { limitAfterFailure } from './attempts.js';
 import { noAnswer, RETRY_MS, type Answer, type Client, type Failure } from './http.js';
 
 /** A ticket is valid for this part of its attempt's time limit, because clocks drift. */
@@ -23,15 +24,18 @@ export class Change {
     private readonly request: { method: string; path: string; body: unknown },
   ) {}
 
-  /** Retries for `timeout` ms. Each node has `attempt` ms to answer. Never rejects. */
+  /** Retries for `timeout` ms. The first attempt has `attempt` ms. Never rejects. */
   async run(timeout: number, attempt: number): Promise<Answer> {
     const end = performance.now() + timeout;
     const refusal = await this.client.chooseCluster(end);
     if (refusal) return refusal;
-    let answer = await this.#attempt(attempt, end);
+    let [limit, began] = [attempt, performance.now()];
+    let answer = await this.#attempt(limit, attempt, end);
     while (answer.failure?.retriable && performance.now() + RETRY_MS < end) {
+      limit = limitAfterFailure(limit, began);
       await delay(RETRY_MS);
-      answer = await this.#attempt(attempt, end);
+      began = performance.now();
+      answer = await this.#attempt(limit, attempt, end);
     }
     while (performance.now() < this.#unsettledUntil) {
       await delay(this.#unsettledUntil - performance.now());
@@ -39,15 +43,15 @@ export class Change {
     return answer;
   }
 
-  async #attempt(attempt: number, end: number): Promise<Answer> {
+  async #attempt(attempt: number, connectMs: number, end: number): Promise<Answer> {
     const limit = Math.max(Math.min(attempt, end - performance.now()), 1);
-    const refusal = await this.#replaceTicket(limit);
+    const refusal = await this.#replaceTicket(limit, connectMs);
     if (refusal) return { failure: refusal };
     if (performance.now() >= end) return noAnswer('no time was left to send the change');
     const ticket = this.#ticket;
     if (ticket !== undefined) this.#unsettledUntil = performance.now() + limit;
     const { method, path, body } = this.request;
-    const answer = await this.client.request(method, path, body, limit, { ticket });
+    const answer = await this.client.request(method, path, body, limit, { ticket, connectMs });
     const hasExpired = answer.failure?.code === 'TICKET_EXPIRED';
     if (hasExpired || !answer.failure?.retriable) this.#unsettledUntil = 0;
     // An earlier attempt may have been carried out, which this code would deny.
@@ -55,10 +59,12 @@ export class Change {
   }
 
   /** The call has no ticket afterwards only if the cluster has never issued it one. */
-  async #replaceTicket(limit: number): Promise<Failure | undefined> {
+  async #replaceTicket(limit: number, connectMs: number): Promise<Failure | undefined> {
     const validFor = Math.max(Math.floor(limit * VALID_SHARE), 1);
     const request = { valid_for_ms: validFor, replaces: this.#ticket };
-    const { body, failure } = await this.client.request('POST', this.ticketsPath, request, limit);
+    const { body, failure } = await this.client.request('POST', this.ticketsPath, request, limit, {
+      connectMs,
+    });
     if (failure && failure.problem?.['status'] !== NOT_FOUND) return failure;
     const ticket = body?.['ticket'] ?? null;
     if (ticket === null && this.#ticket === undefined) return undefined;

@@ -57,6 +57,8 @@ type Request struct {
 	IsHeartbeat bool
 	// ticket is set by [Client.Change].
 	ticket string
+	// connectTimeout is set by [Request.WithLimit].
+	connectTimeout time.Duration
 }
 
 // A Failure is a node's problem document, or has the code NO_ANSWER. After that, it is unknown
@@ -126,16 +128,18 @@ func (c *Client) Close() {
 
 // Persist retries a request that may be carried out twice, until ctx ends.
 func (c *Client) Persist(ctx context.Context, r Request, result any) *Failure {
-	return retry(ctx, func() *Failure { return c.Do(ctx, r, result) })
+	return retry(ctx, r, func(r Request) *Failure { return c.Do(ctx, r, result) })
 }
 
-func retry(ctx context.Context, attempt func() *Failure) *Failure {
+func retry(ctx context.Context, r Request, attempt func(Request) *Failure) *Failure {
 	var last *Failure
 	for {
-		failure := attempt()
+		began := time.Now()
+		failure := attempt(r)
 		if failure == nil || !failure.Retriable {
 			return failure
 		}
+		r = r.WithLimit(LimitAfterFailure(r.Timeout, began))
 		// An attempt that was cut short says less than the one before it.
 		if ctx.Err() == nil || last == nil {
 			last = failure
@@ -197,7 +201,7 @@ type answer struct {
 }
 
 func (c *Client) firstAnswer(ctx context.Context, r Request, content []byte, first int) answer {
-	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	ctx, cancel := r.attemptContext(ctx)
 	defer cancel()
 	if !r.Hedged {
 		return c.ask(ctx, first, r, content)

@@ -27,8 +27,8 @@ func (c *Client) Change(ctx context.Context, ticketsPath string, r Request, resu
 			cancel()
 		}
 	})()
-	call := change{client: c, ticketsPath: ticketsPath, request: r}
-	failure := retry(ctx, func() *Failure { return call.attempt(ctx, patient, result) })
+	call := change{client: c, ticketsPath: ticketsPath}
+	failure := retry(ctx, r, func(r Request) *Failure { return call.attempt(ctx, patient, r, result) })
 	select {
 	case <-time.After(time.Until(call.unsettledUntil)):
 	case <-patient.Done():
@@ -40,24 +40,22 @@ func (c *Client) Change(ctx context.Context, ticketsPath string, r Request, resu
 type change struct {
 	client      *Client
 	ticketsPath string
-	request     Request
 	ticket      string
 	// Until this time, an attempt that was sent may still take effect.
 	unsettledUntil time.Time
 }
 
 // attempt sends a change that has a ticket with patient, which ignores the deadline of ctx.
-func (c *change) attempt(ctx, patient context.Context, result any) *Failure {
+func (c *change) attempt(ctx, patient context.Context, r Request, result any) *Failure {
 	// The survey comes first, because the time that it takes is not left for the change.
 	if err := c.client.chooseCluster(ctx); err != nil {
 		return NoAnswer(err)
 	}
-	r := c.request
 	deadline, hasDeadline := ctx.Deadline()
 	if hasDeadline {
 		r.Timeout = min(r.Timeout, time.Until(deadline))
 	}
-	if failure := c.replaceTicket(ctx, r.Timeout); failure != nil {
+	if failure := c.replaceTicket(ctx, r); failure != nil {
 		return failure
 	}
 	if ctx.Err() != nil || hasDeadline && time.Until(deadline) <= 0 {
@@ -81,14 +79,15 @@ func (c *change) attempt(ctx, patient context.Context, result any) *Failure {
 }
 
 // replaceTicket leaves the call without a ticket only if the cluster has never issued it one.
-func (c *change) replaceTicket(ctx context.Context, limit time.Duration) *Failure {
+func (c *change) replaceTicket(ctx context.Context, attempt Request) *Failure {
 	// The ticket expires a tenth early, because clocks drift.
-	body := map[string]any{"valid_for_ms": max(limit.Milliseconds()*9/10, 1)}
+	body := map[string]any{"valid_for_ms": max(attempt.Timeout.Milliseconds()*9/10, 1)}
 	if c.ticket != "" {
 		body["replaces"] = c.ticket
 	}
 	var response struct{ Ticket json.RawMessage }
-	request := Request{Method: http.MethodPost, Path: c.ticketsPath, Body: body, Timeout: limit}
+	request := attempt
+	request.Method, request.Path, request.Body = http.MethodPost, c.ticketsPath, body
 	failure := c.client.Do(ctx, request, &response)
 	// A mock server may lack the route.
 	hasNoRoute := failure != nil && failure.Status == http.StatusNotFound

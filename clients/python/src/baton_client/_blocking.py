@@ -10,6 +10,7 @@ from typing import Any
 
 from . import _clock
 from ._access import Access
+from ._attempts import limit_after_failure
 from ._errors import NoAnswer, Refused
 from ._http import Client, Response
 from ._log import log, printable
@@ -56,10 +57,18 @@ async def request_once(
 
 
 async def send(
-    client: Client, method: str, path: str, body: object, seconds: float, ticket: str | None = None
+    client: Client,
+    method: str,
+    path: str,
+    body: object,
+    seconds: float,
+    ticket: str | None = None,
+    connect_seconds: float | None = None,
 ) -> Response:
     try:
-        return await client.request(method, path, body, seconds, ticket=ticket)
+        return await client.request(
+            method, path, body, seconds, ticket=ticket, connect_seconds=connect_seconds
+        )
     finally:
         for warning in client.identity.take_warnings():
             log.warning("%s", printable(warning))
@@ -85,10 +94,10 @@ class Caller:
         weakref.finalize(self, _close_all, self._idle)
 
     def call(self, method: str, path: str, body: object, timeout: float, attempt: float) -> Json:
-        """Retries for `timeout` seconds. Each node has `attempt` seconds to answer."""
+        """Retries for `timeout` seconds. The first attempt has `attempt` seconds."""
 
-        def request(client: Client, seconds: float, _end: int) -> Awaitable[Json]:
-            return request_once(client, method, path, body, seconds)
+        async def request(client: Client, seconds: float, _end: int) -> Json:
+            return result_of(await send(client, method, path, body, seconds, None, attempt))
 
         return self.retry(request, timeout, attempt)
 
@@ -121,10 +130,12 @@ class Caller:
             client.identity.follow_majority()
             if cluster := self._cluster():
                 client.identity.cluster = cluster
+            began = _clock.now()
             try:
                 return await attempt(client, min(left, attempt_seconds), end)
             except NoAnswer as error:
                 cause = f": {error}"
+            attempt_seconds = limit_after_failure(attempt_seconds, began)
             await sleep(min(RETRY_SECONDS, (end - _clock.now()) / _clock.SECOND))
         raise NoAnswer(f"no node responded within {timeout:.3g} s{cause}")
 

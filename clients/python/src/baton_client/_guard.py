@@ -207,17 +207,17 @@ class Guard(Waitable):
     def _commit(self, offset: int, metadata: str) -> Commit:
         return Commit((self.topic, self.partition), str(self), self.token, offset, metadata)
 
-    def _submit(self, request: Read | Commit) -> Future[Json | BatonError]:
+    def _submit(self, request: Read | Commit, timeout: float) -> Future[Json | BatonError]:
         if os.getpid() != self._process:
             raise Lost(f"a forked process does not own {self}")
         result: Future[Json | BatonError] = Future()
         result.set_running_or_notify_cancel()
-        request.answer = result.set_result
+        request.answer, request.end = result.set_result, _clock.after(timeout)
         self._owner.submit(request)
         return result
 
     def _call(self, request: Read | Commit, timeout: float) -> Json:
-        result = self._submit(request)
+        result = self._submit(request, timeout)
         try:
             wait([result], timeout)
         finally:
@@ -225,7 +225,7 @@ class Guard(Waitable):
         return _outcome(request, result, timeout)
 
     async def _call_async(self, request: Read | Commit, timeout: float) -> Json:
-        result = self._submit(request)
+        result = self._submit(request, timeout)
         done = asyncio.wrap_future(result)
         try:
             await asyncio.wait([done], timeout=timeout)

@@ -7,7 +7,7 @@ blocking client of the standard library does not fit.
 import json
 import re
 import ssl
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -86,14 +86,17 @@ class Client:
         seconds: float,
         hedged: bool = False,
         ticket: str | None = None,
+        connect_seconds: float | None = None,
     ) -> Response:
         """Sends a request once, or copies of it to several servers if `hedged` is set.
 
         Raises `NoAnswer` with the cause, even if a proxy has answered in Baton's place.
         """
         await self.choose_cluster()
+        content = b"" if body is None else json.dumps(body).encode()
+        send = partial(self._send, method, path, content, ticket, connect_seconds)
         for _ in range(1 if self._is_rejected else max(len(self._servers), TOKEN_ATTEMPTS)):
-            response = await self._attempt(method, path, body, seconds, hedged, ticket)
+            response = await self._attempt(send, path, seconds, hedged)
             if response.status != 401:
                 self._is_rejected &= response.status >= 500
                 return response
@@ -102,17 +105,18 @@ class Client:
         return response
 
     async def _attempt(
-        self, method: str, path: str, body: object, seconds: float, hedged: bool, ticket: str | None
+        self,
+        send: Callable[[Server], Coroutine[Any, Any, Response]],
+        path: str,
+        seconds: float,
+        hedged: bool,
     ) -> Response:
         first = self._order.next(path)
         servers = [
             self._servers[(first + i) % len(self._servers)]
             for i in range(len(self._servers) if hedged else 1)
         ]
-        content = b"" if body is None else json.dumps(body).encode()
-        attempts = [
-            partial(self._send, server, method, path, content, ticket) for server in servers
-        ]
+        attempts = [partial(send, server) for server in servers]
         try:
             return await first_success(attempts, seconds / HEDGE_FRACTION, _clock.after(seconds))
         except OSError as error:
@@ -188,7 +192,10 @@ class Client:
         return Answer("named", headers[HEADER]) if headers.get(HEADER) else Answer("unnamed")
 
     async def _use_connection[T](
-        self, server: Server, use: Callable[[Connection], Awaitable[T]]
+        self,
+        server: Server,
+        use: Callable[[Connection], Awaitable[T]],
+        connect_seconds: float | None = None,
     ) -> T:
         kept = self._kept[server]
         while kept:
@@ -196,7 +203,8 @@ class Client:
             # twice: the first copy decides.
             with suppress(ConnectionError, ssl.SSLError):
                 return await use(kept.pop())
-        return await use(await self._connect(server))
+        end = NEVER if connect_seconds is None else _clock.after(connect_seconds)
+        return await use(await first_success([partial(self._connect, server)], 0, end))
 
     def _put_back(self, server: Server, connection: Connection, is_reusable: bool) -> None:
         if is_reusable:
@@ -209,7 +217,13 @@ class Client:
         return await connect(self._resolvers[server], tls, server.host, self._sockets)
 
     async def _send(
-        self, server: Server, method: str, path: str, content: bytes, ticket: str | None
+        self,
+        method: str,
+        path: str,
+        content: bytes,
+        ticket: str | None,
+        connect_seconds: float | None,
+        server: Server,
     ) -> Response:
         lines = [
             f"{method} {server.prefix}{path} HTTP/1.1",
@@ -227,7 +241,9 @@ class Client:
         field = next((f for p, f in _RESULT_FIELDS.items() if p.match(f"{method} {path}")), None)
         try:
             return await self._use_connection(
-                server, lambda connection: self._exchange(server, connection, path, request, field)
+                server,
+                lambda connection: self._exchange(server, connection, path, request, field),
+                connect_seconds,
             )
         except ssl.SSLCertVerificationError as error:
             self._access.reload_ca()

@@ -11,6 +11,8 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 from urllib.parse import quote, urlencode
 
+from . import _clock
+from ._attempts import limit_after_failure
 from ._errors import BatonError, Lost, NoAnswer, OffsetRefused, Refused
 from ._http import Client
 from ._machine import Json, Machine, Partition
@@ -41,6 +43,9 @@ class Request:
     is_abandoned = False
     # Why the last attempt failed.
     cause = ""
+    # The limit of its next attempt, and when its caller stops waiting, on `_clock`.
+    seconds = REQUEST_SECONDS
+    end = 0
 
 
 class Read(Request):
@@ -176,7 +181,7 @@ class Requests:
                 "member_id": self._machine.config.member_id,
                 "incarnation": f"{self._machine.incarnation:032x}",
                 "commit_seq": self._sequence,
-                "timeout_ms": int(REQUEST_SECONDS * 1_000),
+                "timeout_ms": int(_time_limit(batch) * 1_000),
                 "offsets": [request.item for request in batch],
             }
             if (found := await self._try(batch, "PUT", self._path, body)) is not None:
@@ -203,8 +208,11 @@ class Requests:
         self, requests: Sequence[Read | Commit], method: str, path: str, body: object = None
     ) -> Json | None:
         """One attempt. After a failure the requests are answered, or back in their queue."""
+        began, seconds = _clock.now(), _time_limit(requests)
         try:
-            response = await self._http.request(method, path, body, REQUEST_SECONDS)
+            response = await self._http.request(
+                method, path, body, seconds, connect_seconds=REQUEST_SECONDS
+            )
         except NoAnswer as error:
             cause, problem = str(error), None
         else:
@@ -219,6 +227,7 @@ class Requests:
                     request.answer(Refused(cause, code=code))
                 return None
         for request in reversed(requests):
+            request.seconds = limit_after_failure(request.seconds, began)
             if isinstance(request, Commit):
                 self._commits.appendleft(request)
             else:
@@ -227,6 +236,13 @@ class Requests:
             waiting.cause = cause
         await sleep(self._backoff.pause(problem))
         return None
+
+
+def _time_limit(requests: Sequence[Request]) -> float:
+    """The limit of a shared attempt: the longest that one of its callers can use."""
+    now = _clock.now()
+    usable = (min(request.seconds, (request.end - now) / _clock.SECOND) for request in requests)
+    return max(REQUEST_SECONDS, *usable)
 
 
 def _answer_reads(reads: list[Read], found: Json) -> None:

@@ -23,7 +23,7 @@ _FORMAT = re.compile("[0-9a-fA-F]{32}")
 
 
 class Change:
-    """One call. Each node has `attempt_seconds` to answer."""
+    """One call. Its first attempt has `attempt_seconds`, and so has each new connection."""
 
     def __init__(
         self,
@@ -69,7 +69,15 @@ class Change:
             seconds = min(seconds, (end - _clock.now()) / _clock.SECOND)
         else:
             self._unsettled_until = _clock.after(seconds)
-        response = await send(client, self._method, self._path, self._body, seconds, self._ticket)
+        response = await send(
+            client,
+            self._method,
+            self._path,
+            self._body,
+            seconds,
+            self._ticket,
+            self._attempt_seconds,
+        )
         if response.status == TICKET_EXPIRED or not response.body.get("retriable"):
             self._unsettled_until = 0
         return result_of(response)
@@ -79,7 +87,9 @@ class Change:
         request: Json = {"valid_for_ms": max(int(seconds * 1_000 * VALID_SHARE), 1)}
         if self._ticket is not None:
             request["replaces"] = self._ticket
-        response = await send(client, "POST", self._tickets_path, request, seconds)
+        response = await send(
+            client, "POST", self._tickets_path, request, seconds, None, self._attempt_seconds
+        )
         ticket = None if response.status == NOT_FOUND else result_of(response).get("ticket")
         if ticket is None and self._ticket is None:
             return

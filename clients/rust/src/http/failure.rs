@@ -15,8 +15,10 @@ use hyper::{
 };
 use std::{collections::BTreeSet, fmt::Display, time::Duration};
 
-/// Time limit of one attempt at a request that can be repeated, and usually of a new connection.
+/// Time limit of the first attempt at a request that can be repeated, and usually of a new connection.
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Attempts grow up to the longest time for which a node works on a request.
+const ATTEMPT_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// The longest pause after a 503. The next attempt may reach another node.
 const UNAVAILABLE_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The longest pause that an overloaded node can ask for.
@@ -183,8 +185,10 @@ fn text(headers: &HeaderMap, name: hyper::header::HeaderName) -> Option<&str> {
 /// The attempts of one call.
 pub(super) struct Attempts {
     end: Nanos,
-    /// Time limit of one attempt at a request that can be repeated.
+    /// Time limit of the next attempt at a request that can be repeated.
     pub attempt_timeout: Duration,
+    /// When the current attempt began.
+    began: Nanos,
     can_repeat: bool,
     /// The request deletes a topic, a group or a member.
     is_deletion: bool,
@@ -204,6 +208,7 @@ impl Attempts {
         Attempts {
             end: clock::now().saturating_add(limit.as_nanos() as u64),
             attempt_timeout: ATTEMPT_TIMEOUT,
+            began: clock::now(),
             can_repeat: can_repeat(method, path),
             is_deletion: method == Method::DELETE && !path.contains("/offsets"),
             is_uncertain: false,
@@ -257,6 +262,7 @@ impl Attempts {
                 (f.error, f.retry_after)
             }
         };
+        self.lengthen_after_timeout();
         let pause = self.next_pause(is_strained).max(asked.unwrap_or_default());
         let left = self.time_left();
         if is_overload && pause + OVERLOAD_ATTEMPT_MIN >= left {
@@ -268,7 +274,17 @@ impl Attempts {
             return Err(error);
         }
         tokio::time::sleep(pause).await;
+        self.began = clock::now();
         Ok(None)
+    }
+
+    /// A failed attempt has timed out if it took nine tenths of its limit, as its ticket then has.
+    fn lengthen_after_timeout(&mut self) {
+        let took = Duration::from_nanos(clock::now().saturating_sub(self.began));
+        let limit = self.attempt_timeout;
+        if took >= limit * 9 / 10 {
+            self.attempt_timeout = ATTEMPT_TIMEOUT_MAX.min(2 * limit).max(limit);
+        }
     }
 
     /// `is_strained`: the attempt has timed out, or an overloaded node has refused it.

@@ -5,6 +5,7 @@ import static java.util.stream.Collectors.groupingBy;
 import baton.client.internal.Backoff;
 import baton.client.internal.Client;
 import baton.client.internal.Client.Request;
+import baton.client.internal.Clock;
 import baton.client.internal.Failure;
 import baton.client.internal.Json;
 import baton.client.internal.Partition;
@@ -46,6 +47,9 @@ final class Offsets {
     final Place place;
     final Map<String, Object> commit;
     final CountDownLatch done = new CountDownLatch(1);
+    /** The limit of its next attempt, and when its caller stops waiting. */
+    volatile long limitMs = Client.ATTEMPT_MS;
+    long end;
     boolean isSending;
     Json result;
     Failure failure;
@@ -171,10 +175,18 @@ final class Offsets {
     }
   }
 
+  /** The limit of a shared attempt: the longest that one of its callers can use. */
+  private static long timeLimitMs(List<Call> batch) {
+    long now = Clock.now();
+    return batch.stream()
+        .mapToLong(call -> Math.min(call.limitMs, (call.end - now) / 1_000_000))
+        .reduce(Client.ATTEMPT_MS, Math::max);
+  }
+
   private Request commitRequest(List<Call> batch) {
     Map<String, Object> body = Json.object(
         "commit_seq", sequence.incrementAndGet(),
-        "timeout_ms", Client.ATTEMPT_MS,
+        "timeout_ms", timeLimitMs(batch),
         "offsets", batch.stream().map(call -> call.commit).toList());
     body.putAll(identity);
     return new Request("PUT", path, body, Client.ATTEMPT_MS, "results");
@@ -223,6 +235,7 @@ final class Offsets {
           io.execute(this::run);
           runners++;
         }
+        call.end = end;
         waiting.add(call);
       }
       if (!Threads.await(call.done, end)) {
@@ -267,7 +280,7 @@ final class Offsets {
           while (isPaused) {
             Thread.sleep(BACKLOG_POLL_MS);
           }
-          send(batch, request.apply(batch));
+          attempt(batch);
           lastFailure = null;
           backoff.reset();
         } catch (Failure | InterruptedException | RuntimeException | Error e) {
@@ -275,6 +288,16 @@ final class Offsets {
           Json problem = e instanceof Failure failure ? failure.problem() : null;
           LockSupport.parkNanos(backoff.pauseMs(problem) * 1_000_000);
         }
+      }
+    }
+
+    private void attempt(List<Call> batch) throws Failure, InterruptedException {
+      long began = Clock.now();
+      try {
+        send(batch, request.apply(batch).forAttempt(timeLimitMs(batch), null));
+      } catch (Failure failure) {
+        batch.forEach(call -> call.limitMs = Client.limitAfterFailure(call.limitMs, began));
+        throw failure;
       }
     }
 

@@ -15,6 +15,7 @@ import java.util.Map;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorCompletionService;
 import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 
 /**
@@ -28,6 +29,8 @@ public final class Client {
   public static final long ATTEMPT_MS = 1_500;
   public static final long RETRY_PAUSE_MS = 200;
 
+  /** A node works no longer on a request. */
+  private static final long LONGEST_ATTEMPT_MS = 30_000;
   /** A copy of an urgent request goes to the next server after this part of its timeout. */
   private static final int HEDGE_FRACTION = 4;
   /** How long each server has to name its cluster. */
@@ -47,13 +50,16 @@ public final class Client {
    * administrative change has a {@code ticket}.
    */
   public record Request(
-      String method, String path, Object body, long timeoutMs, String expected, String ticket) {
+      String method, String path, Object body, long timeoutMs, long connectMs, String expected,
+      String ticket) {
     public Request(String method, String path, Object body, long timeoutMs, String expected) {
-      this(method, path, body, timeoutMs, expected, null);
+      this(method, path, body, timeoutMs, timeoutMs, expected, null);
     }
 
-    Request forAttempt(long limitMs, String ticket) {
-      return new Request(method, path, body, limitMs, expected, ticket);
+    /** A new connection keeps the first attempt's limit. */
+    public Request forAttempt(long limitMs, String ticket) {
+      long toConnectMs = Math.min(connectMs, limitMs);
+      return new Request(method, path, body, limitMs, toConnectMs, expected, ticket);
     }
   }
 
@@ -155,10 +161,19 @@ public final class Client {
     return retry(limitMs -> send(r.forAttempt(limitMs, null), false), r.timeoutMs, end);
   }
 
-  static Json retry(Attempt attempt, long attemptMs, long end)
-      throws Failure, InterruptedException {
-    while (true) {
-      long limitMs = Math.min(attemptMs, NANOSECONDS.toMillis(end - Clock.now()));
+  /**
+   * The limit of a call's next attempt. It doubles after a timeout, so that a slow cluster answers.
+   * An attempt has timed out after nine tenths of its limit, as its ticket then has.
+   */
+  public static long limitAfterFailure(long limitMs, long began) {
+    boolean hasTimedOut = NANOSECONDS.toMillis(Clock.now() - began) >= limitMs * 9 / 10;
+    return hasTimedOut ? Math.max(Math.min(2 * limitMs, LONGEST_ATTEMPT_MS), limitMs) : limitMs;
+  }
+
+  static Json retry(Attempt attempt, long firstMs, long end) throws Failure, InterruptedException {
+    for (long attemptMs = firstMs; ; ) {
+      long began = Clock.now();
+      long limitMs = Math.min(attemptMs, NANOSECONDS.toMillis(end - began));
       try {
         return attempt.make(Math.max(limitMs, 1));
       } catch (Failure failure) {
@@ -167,6 +182,7 @@ public final class Client {
           throw failure;
         }
       }
+      attemptMs = limitAfterFailure(attemptMs, began);
       Thread.sleep(RETRY_PAUSE_MS);
     }
   }
@@ -198,7 +214,8 @@ public final class Client {
     var answers = new ExecutorCompletionService<Json>(Threads.IO);
     List<Future<Json>> sent = new ArrayList<>();
     long start = System.nanoTime();
-    long limit = MILLISECONDS.toNanos(request.timeoutMs);
+    long limit = MILLISECONDS.toNanos(request.connectMs);
+    var isConnected = new AtomicBoolean();
     Failure failure = null;
     try {
       for (int failed = 0; failed < copies && System.nanoTime() - start < limit; ) {
@@ -207,7 +224,7 @@ public final class Client {
         Future<Json> answer = answers.poll(start + next - System.nanoTime(), NANOSECONDS);
         if (answer == null && next < limit) {
           int index = (first + sent.size()) % servers.size();
-          sent.add(answers.submit(() -> ask(index, request)));
+          sent.add(answers.submit(() -> ask(index, request, () -> isConnected.set(true))));
         } else if (answer != null) {
           try {
             return answer.get();
@@ -223,6 +240,9 @@ public final class Client {
             failed++;
           }
         }
+        if (isConnected.get()) {
+          limit = MILLISECONDS.toNanos(request.timeoutMs);
+        }
       }
       throw failure != null ? failure : noAnswer(first, "timed out");
     } finally {
@@ -230,7 +250,8 @@ public final class Client {
     }
   }
 
-  private Json ask(int index, Request r) throws Failure, InterruptedException {
+  private Json ask(int index, Request r, Runnable onConnected)
+      throws Failure, InterruptedException {
     Server server = servers.get(index);
     Map<String, String> headers = new LinkedHashMap<>();
     String token = credentials.token(warn);
@@ -246,7 +267,7 @@ public final class Client {
     String body = r.body == null ? "" : new Json(r.body).toString();
     Reply reply;
     try {
-      reply = endpoints.get(index).send(r.method, r.path, headers, body);
+      reply = endpoints.get(index).send(r.method, r.path, headers, body, onConnected);
     } catch (IOException e) {
       throw noAnswer(index, e.getMessage() == null ? e : e.getMessage());
     }
@@ -328,7 +349,7 @@ public final class Client {
 
   private static Survey.Answer askForCluster(Endpoint endpoint)
       throws IOException, InterruptedException {
-    String named = endpoint.send("GET", "/healthz", Map.of(), "").header(CLUSTER);
+    String named = endpoint.send("GET", "/healthz", Map.of(), "", () -> {}).header(CLUSTER);
     return new Survey.Answer(named.isEmpty() ? Survey.Kind.UNNAMED : Survey.Kind.NAMED, named);
   }
 

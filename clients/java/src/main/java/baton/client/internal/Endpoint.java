@@ -47,7 +47,8 @@ final class Endpoint {
   }
 
   /** The request may be sent twice. */
-  Reply send(String method, String path, Map<String, String> headers, String body)
+  Reply send(
+      String method, String path, Map<String, String> headers, String body, Runnable onConnected)
       throws IOException, InterruptedException {
     StringBuilder text = new StringBuilder(method + " " + uri.getRawPath() + path + " HTTP/1.1");
     boolean hasUsualPort = uri.getPort() == (isSecure() ? 443 : 80);
@@ -62,7 +63,7 @@ final class Endpoint {
         // What has arrived on an idle connection, such as a proxy's 408, answers no request.
         if (began - kept.idleSince < IDLE_TIMEOUT
             && kept.channel.socket().getInputStream().available() == 0) {
-          return exchange(kept.channel, kept.socket, request);
+          return exchange(kept.channel, kept.socket, request, onConnected);
         }
       } catch (IOException e) {
         if (Thread.currentThread().isInterrupted() || Clock.now() - began > STALE_WITHIN) {
@@ -71,7 +72,7 @@ final class Endpoint {
         }
       }
     }
-    return exchange(dialer.connect(), null, request);
+    return exchange(dialer.connect(), null, request, onConnected);
   }
 
   /** Lets the next request reach another node behind a load balancer or a shared name. */
@@ -96,13 +97,15 @@ final class Endpoint {
   }
 
   /** {@code kept} is null for a new connection. */
-  private Reply exchange(SocketChannel channel, Socket kept, byte[] request) throws IOException {
+  private Reply exchange(SocketChannel channel, Socket kept, byte[] request, Runnable onConnected)
+      throws IOException {
     boolean isIdle = false;
     try {
       Socket socket = kept != null ? kept : channel.socket();
       if (kept == null && isSecure()) {
         socket = credentials.startTls(socket, uri.getHost());
       }
+      onConnected.run();
       InputStream in = new BufferedInputStream(socket.getInputStream());
       try {
         socket.getOutputStream().write(request);

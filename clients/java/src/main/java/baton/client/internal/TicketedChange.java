@@ -72,7 +72,8 @@ public final class TicketedChange {
     String issued = null;
     boolean hasNoTickets;
     try {
-      Json response = client.send(new Request("POST", ticketsPath, body, limitMs, null), false);
+      Request order = new Request("POST", ticketsPath, body, request.connectMs(), null);
+      Json response = client.send(order.forAttempt(limitMs, null), false);
       issued = response.text("ticket");
       // A proxy's JSON lacks the field.
       boolean hasField = ((Map<?, ?>) response.value()).containsKey("ticket");
