@@ -122,6 +122,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - {name: BATON_DATA, value: /var/lib/baton}
             - {name: BATON_HTTP, value: "0.0.0.0:7600"}
+            - {name: BATON_PROBES, value: "0.0.0.0:7601"}
             - {name: BATON_PEER, value: "0.0.0.0:7700"}
             - {name: BATON_ADVERTISE, value: "$(POD_NAME).baton-nodes:7600"}
             # Services still send requests to a pod for a moment after its SIGTERM.
@@ -138,12 +139,13 @@ spec:
             - {name: BATON_LOG_FORMAT, value: json}
           ports:
             - {name: http, containerPort: 7600}
+            - {name: probes, containerPort: 7601}
             - {name: peer, containerPort: 7700}
             - {name: kafka, containerPort: 9092}
           # /healthz does not depend on other nodes, so a lost quorum restarts nothing.
-          startupProbe: {httpGet: {path: /healthz, port: http, scheme: HTTPS}, periodSeconds: 1, failureThreshold: 60}
-          livenessProbe: {httpGet: {path: /healthz, port: http, scheme: HTTPS}, periodSeconds: 10, timeoutSeconds: 3, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /readyz, port: http, scheme: HTTPS}, periodSeconds: 2, timeoutSeconds: 2}
+          startupProbe: {httpGet: {path: /healthz, port: probes}, periodSeconds: 1, failureThreshold: 60}
+          livenessProbe: {httpGet: {path: /healthz, port: probes}, periodSeconds: 10, timeoutSeconds: 3, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: probes}, periodSeconds: 2, timeoutSeconds: 2}
           resources:
             requests: {cpu: 100m, memory: 256Mi}
             # The state budget is an eighth of this limit.

@@ -10,8 +10,8 @@ use baton_coordinator::{
     types::topics::{MetaCommand, MetaError, Metadata},
 };
 use baton_node::{
-    FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotals, KeySearch, NodeChange,
-    NodeChangeStatus, OnAbort, ReadBudget, Replicas, RoutesQuery, TopicOffsets,
+    FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotals, KeySearch, Line, NodeChange,
+    NodeChangeStatus, OnAbort, Permit, ReadBudget, Replicas, RoutesQuery, TopicOffsets, Work,
 };
 use futures_util::Stream;
 use prometheus_client::registry::Registry;
@@ -52,13 +52,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         shard: u16,
     ) -> impl Future<Output = Result<ShardState, BackendError>> + Send;
-    /// Waits until the node has CPU time for a read.
-    fn admit_read(
+    /// Waits for the turn of work that `request` does not admit.
+    fn admit(
         &self,
-        group: Option<GroupId>,
-    ) -> impl Future<Output = Result<(), BackendError>> + Send;
-    /// The same for an operator's read, which may wait longer.
-    fn admit_status(&self, path: &str) -> impl Future<Output = Result<(), BackendError>> + Send;
+        work: Work,
+        line: Line,
+    ) -> impl Future<Output = Result<Permit, BackendError>> + Send;
     /// The budget that all reads share.
     fn read_budget(&self) -> ReadBudget;
     /// The estimated size of a read of one group, in bytes.

@@ -4,14 +4,14 @@ use crate::error::ApiError;
 use axum::{extract::FromRequestParts, http::request::Parts};
 use baton_api_types::{ClusterView, Whoami, code};
 use baton_coordinator::types::ids::Incarnation;
-use baton_node::{OnAbort, Pool};
+use baton_node::{Admission, OnAbort, Pool};
 use baton_security::{Groups, Principal, RequestBudget, Role};
 use std::{
     convert::Infallible,
     net::SocketAddr,
     sync::{Arc, Mutex, PoisonError},
 };
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
 
 /// What is known about the sender from its connection.
 #[derive(Clone, Default)]
@@ -22,6 +22,9 @@ pub(crate) struct Connection {
     /// All connections of the server.
     pub pool: Option<Arc<Pool>>,
     pub budget: Option<RequestBudget>,
+    pub admission: Option<Admission>,
+    /// When it last got the response to a probe or a rejected request.
+    pub last_unpaced: Arc<Mutex<Option<Instant>>>,
     pub on_abort: AbortHook,
     /// Notified when the client has stalled, and other readers need the memory of its response.
     pub disconnect: Arc<Notify>,

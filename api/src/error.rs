@@ -10,6 +10,7 @@ use baton_coordinator::{
     command::{GroupError as G, STATE_LIMIT},
     types::topics::MetaError as M,
 };
+use baton_node::{Admission, Overloaded};
 
 /// Default time before a retry.
 const RETRY_MS: u64 = 200;
@@ -33,6 +34,13 @@ fn shorten(text: &str, max: usize) -> String {
         &text[..text.floor_char_boundary(head)],
         &text[text.ceil_char_boundary(tail)..]
     )
+}
+
+/// The error for a request or a response that does not fit into the node's memory budgets.
+pub(crate) fn out_of_memory(admission: Option<&Admission>, reason: impl ToString) -> ApiError {
+    let Overloaded { retry_after_ms } = admission.cloned().unwrap_or_default().refuse_for_memory();
+    BackendError::Overloaded { reason: reason.to_string(), leader_http: None, retry_after_ms }
+        .into()
 }
 
 /// Converts an error into a problem document.

@@ -2,7 +2,7 @@
 
 use crate::{
     caller::Connection,
-    error::ApiError,
+    error::{ApiError, out_of_memory},
     json::{ObjectsOnly, in_json_terms},
     limits::BODY_MAX,
 };
@@ -11,7 +11,8 @@ use axum::{
     extract::{FromRequest, FromRequestParts, Path, Query, Request},
     http::{header, request::Parts},
 };
-use baton_api_types::{Problem, code};
+use baton_api_types::code;
+use baton_node::Admission;
 use baton_security::{BudgetError, Claim, grow_buffer};
 use encoding_rs::UTF_8;
 use futures_util::FutureExt;
@@ -21,8 +22,6 @@ use serde_json::error::Category;
 use std::{error::Error, time::Duration};
 use tokio::time::{Instant, timeout};
 
-/// Time before the retry of a request that did not fit the request budget.
-const BUDGET_RETRY_MS: u64 = 1_000;
 /// Time limit for the arrival of a body. Waiting for the request budget does not count.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits for `discard_body`, in bytes and in time.
@@ -74,19 +73,23 @@ async fn read_body(request: Request, max: usize) -> Result<(Vec<u8>, Claim), Api
     let length = content_length(&request);
     let connection = request.extensions().get::<Connection>();
     let budget = connection.and_then(|c| c.budget.clone()).unwrap_or_default();
+    let admission = connection.and_then(|c| c.admission.clone());
     // With `Expect: 100-continue` the client has not sent the body yet.
     let body_is_delayed = request.headers().contains_key(header::EXPECT);
     let mut body = request.into_body();
     let received = match length {
         Some(length) if length <= max => {
-            receive(&mut body, length, budget.open_claim(length)).await
+            receive(&mut body, length, budget.open_claim(length), admission).await
         }
         Some(_) if body_is_delayed => return Err(too_large(max)),
         Some(_) => Err(too_large(max)),
-        None => match receive(&mut body, BODY_MAX, budget.open_unknown_claim(BODY_MAX)).await {
-            Err(e) if e.has_code(code::BODY_TOO_LARGE) && max > BODY_MAX => Err(lacks_length(max)),
-            received => received,
-        },
+        None => {
+            let claim = budget.open_unknown_claim(BODY_MAX);
+            receive(&mut body, BODY_MAX, claim, admission).await.map_err(|e| {
+                let needs_length = e.has_code(code::BODY_TOO_LARGE) && max > BODY_MAX;
+                if needs_length { lacks_length(max) } else { e }
+            })
+        }
     };
     if received.as_ref().is_err_and(|e| !e.has_code(code::REQUEST_TIMEOUT)) {
         discard_body(&mut body, max.max(DISCARD_MAX)).await;
@@ -99,7 +102,12 @@ async fn receive(
     body: &mut Body,
     max: usize,
     mut claim: Claim,
+    admission: Option<Admission>,
 ) -> Result<(Vec<u8>, Claim), ApiError> {
+    let over_budget = |error: BudgetError| match error {
+        BudgetError::Full => out_of_memory(admission.as_ref(), error),
+        BudgetError::Slow => ApiError::new(code::REQUEST_TIMEOUT, error.to_string()),
+    };
     let (mut bytes, mut time_left) = (Vec::new(), BODY_TIMEOUT);
     loop {
         // Most bodies arrive together with their headers, and need no timer.
@@ -142,14 +150,6 @@ fn lacks_length(max: usize) -> ApiError {
 fn too_late() -> ApiError {
     let detail = format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs());
     ApiError::new(code::REQUEST_TIMEOUT, detail)
-}
-
-fn over_budget(error: BudgetError) -> ApiError {
-    let detail = error.to_string();
-    match error {
-        BudgetError::Full => Problem::new(code::UNAVAILABLE, detail).after(BUDGET_RETRY_MS).into(),
-        BudgetError::Slow => ApiError::new(code::REQUEST_TIMEOUT, detail),
-    }
 }
 
 /// Reads and discards up to `left` bytes of a refused body. Closing a connection with unread bytes

@@ -18,6 +18,7 @@
 //! Every error is a problem document. The response headers `x-baton-leader` and `x-baton-cluster`
 //! name the leader and the cluster, if they are known.
 mod access;
+mod admission;
 pub mod backend;
 mod caller;
 mod convert;
@@ -55,5 +56,5 @@ pub use handlers::backup::{metadata_records, shard_records};
 pub use limits::{BODY_MAX, HEADERS_MAX, LARGE_BODY_MAX, PAGE_MAX, TIMEOUT_MS, TIMEOUT_MS_MAX};
 pub use openapi::document as openapi_document;
 pub use readings::{Readings, TakeReadings};
-pub use routes::{authenticated_router, node_router, router, starting_router};
+pub use routes::{authenticated_router, node_router, probe_router, router, starting_router};
 pub use serve::{CONNECTIONS_MAX, SharedLimits, serve, serve_limited, serve_until};

@@ -11,9 +11,9 @@ use baton_coordinator::{
     types::topics::{MetaCommand, MetaError, Metadata},
 };
 use baton_node::{
-    ClusterStatus, FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotals, KeySearch,
-    MetaRequestError, Node, NodeChange, NodeChangeStatus, OnAbort, ReadBudget, Replicas,
-    RequestError, RoutesQuery, ShardStatus, TopicOffsets,
+    ClusterStatus, FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotals, KeySearch, Line,
+    MetaRequestError, Node, NodeChange, NodeChangeStatus, OnAbort, Permit, ReadBudget, Replicas,
+    RequestError, RoutesQuery, ShardStatus, TopicOffsets, Work,
 };
 use futures_util::{Stream, stream};
 use prometheus_client::registry::Registry;
@@ -96,11 +96,8 @@ impl Backend for Node {
     fn lacks_quorum(&self, replicas: &Replicas) -> bool {
         Node::lacks_quorum(self, replicas)
     }
-    async fn admit_read(&self, group: Option<GroupId>) -> Result<(), BackendError> {
-        Ok(Node::admit_read(self, group).await?)
-    }
-    async fn admit_status(&self, path: &str) -> Result<(), BackendError> {
-        Ok(Node::admit_status(self, path).await?)
+    async fn admit(&self, work: Work, line: Line) -> Result<Permit, BackendError> {
+        Ok(Node::admit(self, work, line).await?)
     }
     fn read_budget(&self) -> ReadBudget {
         Node::read_budget(self).clone()

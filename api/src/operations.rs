@@ -1,5 +1,5 @@
-//! The table of all operations of the API. The routes, the check of roles, the OpenAPI document and
-//! the metrics read it.
+//! The table of all operations of the API. The routes, the check of roles, the admission, the
+//! OpenAPI document and the metrics read it.
 
 mod cluster;
 mod groups;
@@ -25,12 +25,26 @@ pub struct Operation<B> {
     pub path: &'static str,
     /// The role that a request needs. None: no authentication.
     pub role: Option<Role>,
+    pub waits: Waits,
     handler: fn(MethodFilter, &Shared) -> MethodRouter<B>,
     pub summary: &'static str,
     /// Schema of the request body.
     pub body: Option<&'static str>,
     pub response: Content,
     pub query: &'static [Parameter],
+}
+
+/// How a request waits for its turn on a busy node.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Waits {
+    /// In the line of its group.
+    AsRead,
+    /// In a line of its own, and for longer, because it shows an operator the overload.
+    AsStatus,
+    /// Only if its connection keeps repeating it.
+    IfRepeated,
+    /// The node decides, because that depends on the request's body.
+    InNode,
 }
 
 /// The body of a successful response.

@@ -3,7 +3,7 @@
 use crate::{
     backend::Backend,
     caller::Connection,
-    error::ApiError,
+    error::{ApiError, out_of_memory},
     payload::{CHUNK_BYTES, Payload},
 };
 use axum::{
@@ -12,8 +12,8 @@ use axum::{
     http::{header, request::Parts},
     response::{IntoResponse, Response},
 };
-use baton_api_types::{Problem, code};
-use baton_node::{ReadBudget, ReadClaim, ReadPurpose};
+use baton_api_types::code;
+use baton_node::{Admission, ReadBudget, ReadClaim, ReadPurpose};
 use hyper::body::{Frame, SizeHint};
 use std::{
     convert::Infallible,
@@ -23,14 +23,12 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// A refused reader has already waited for its turn.
-const RETRY_MS: u64 = 200;
-
 pub type ReadResult = Result<Response, ApiError>;
 
 /// The sender of a read. Every operation whose cost grows with the state responds through it.
 pub struct Reader {
     budget: ReadBudget,
+    admission: Option<Admission>,
     purpose: ReadPurpose,
     disconnect: Arc<Notify>,
 }
@@ -38,11 +36,12 @@ pub struct Reader {
 impl<B: Backend> FromRequestParts<B> for Reader {
     type Rejection = Infallible;
     async fn from_request_parts(parts: &mut Parts, node: &B) -> Result<Self, Infallible> {
-        let disconnect = parts.extensions.get::<Connection>().map(|c| c.disconnect.clone());
+        let connection = parts.extensions.get::<Connection>();
         Ok(Reader {
             budget: node.read_budget(),
             purpose: ReadPurpose::Other,
-            disconnect: disconnect.unwrap_or_default(),
+            disconnect: connection.map(|c| c.disconnect.clone()).unwrap_or_default(),
+            admission: connection.and_then(|c| c.admission.clone()),
         })
     }
 }
@@ -69,8 +68,7 @@ impl Reader {
         read: Pin<Box<dyn Future<Output = Result<Payload, ApiError>> + Send>>,
     ) -> ReadResult {
         let claim = self.budget.admit_for(self.purpose, size).await;
-        let claim =
-            claim.map_err(|e| Problem::new(code::UNAVAILABLE, e.to_string()).after(RETRY_MS))?;
+        let claim = claim.map_err(|e| out_of_memory(self.admission.as_ref(), e))?;
         let built = claim.build(read).await;
         let (payload, mut claim) =
             built.map_err(|_| ApiError::new(code::INTERNAL, "the read caused a panic"))?;

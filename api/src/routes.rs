@@ -2,7 +2,8 @@
 
 use crate::{
     access::{self, group_in},
-    backend::{Backend, BackendError},
+    admission::Turn,
+    backend::Backend,
     error::ApiError,
     handlers::{dashboard, metrics, ops},
     identity::ClusterId,
@@ -23,9 +24,13 @@ use axum::{
     routing::get,
 };
 use baton_api_types::{LEADER_HEADER, Problem, code};
+use baton_coordinator::types::ids::GroupId;
 use baton_node::{Node, catch_panic};
 use baton_security::Authenticator;
-use std::{pin::pin, sync::Arc};
+use std::{
+    pin::pin,
+    sync::{Arc, OnceLock},
+};
 
 /// Builds all routes over a node, without authentication.
 pub fn router<B: Backend>(node: B) -> Router {
@@ -94,6 +99,20 @@ pub fn starting_router(obstacle: Arc<dyn Fn() -> Option<String> + Send + Sync>) 
         .fallback(not_ready)
 }
 
+/// Routes for a port that serves only the two probes. `node` is set once the node has started.
+pub fn probe_router(node: Arc<OnceLock<Node>>) -> Router {
+    let readyz = move || async move {
+        match node.get() {
+            Some(node) => ops::readyz(State(node.clone())).await,
+            None => Err(Problem::new(code::NOT_READY, "the node is starting").after(1_000).into()),
+        }
+    };
+    Router::new()
+        .route("/healthz", get(ops::healthz))
+        .route("/readyz", get(readyz))
+        .fallback(no_such_path)
+}
+
 async fn no_such_path(uri: Uri) -> ApiError {
     ApiError::new(code::NOT_FOUND, format!("{} does not exist", uri.path()))
 }
@@ -111,6 +130,7 @@ async fn around_request<B: Backend>(
     next: Next,
 ) -> Response {
     let (group, labels) = (group_in(request.uri().path()), Labels::of(&request));
+    let turn = Turn::of(&request);
     // The size on the wire, "name: value\r\n", and the path.
     let size: usize =
         request.headers().iter().map(|(k, v)| k.as_str().len() + v.len() + 4).sum::<usize>()
@@ -124,8 +144,9 @@ async fn around_request<B: Backend>(
     } else if let Err(refused) = cluster.admit(&request) {
         refused.into_response()
     } else {
-        respond(&node, authenticator, request, next).await.into_response()
+        respond(&node, authenticator, (&turn, group.as_ref()), request, next).await.into_response()
     };
+    turn.slow_down_repetition(&node, response.status()).await;
     // An error response names the leader itself if it knows one. With status 503 the leader that
     // this node knows may be the one that did not respond.
     if response.status() != StatusCode::SERVICE_UNAVAILABLE
@@ -140,33 +161,21 @@ async fn around_request<B: Backend>(
     response
 }
 
-/// Waits for the turn of a read. Probes never wait, and the node admits writes by itself.
-async fn admit<B: Backend>(node: &B, method: &Method, path: &str) -> Result<(), BackendError> {
-    let is_read = matches!(*method, Method::GET | Method::HEAD)
-        || (method == Method::POST && path.ends_with("/plan"));
-    match path {
-        _ if !is_read => Ok(()),
-        "/healthz" | "/readyz" => Ok(()),
-        "/metrics" | "/v1/cluster" | "/v1/backup" => node.admit_status(path).await,
-        _ if path.starts_with("/v1/") => node.admit_read(group_in(path)).await,
-        // The dashboard's files share a line.
-        _ => node.admit_status("/").await,
-    }
-}
-
 /// Runs the handler of a request that is allowed, for as long as it is.
 async fn respond<B: Backend>(
     node: &B,
     authenticator: Option<Arc<Authenticator>>,
+    (turn, group): (&Turn, Option<&GroupId>),
     mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     origin::check(&request, authenticator.is_some(), || dashboard::node_addresses(node))?;
     let access::Allowed { audit, permit } = access::authorize(authenticator, &mut request)?;
     let handler = async {
-        if let Err(refusal) = admit(node, request.method(), request.uri().path()).await {
-            return ApiError::from(refusal).into_response();
-        }
+        let _permit = match turn.admit(node, group).await {
+            Ok(permit) => permit,
+            Err(refusal) => return ApiError::from(refusal).into_response(),
+        };
         let ticket = match ticket_header::ticket_of(&request) {
             Ok(ticket) => ticket,
             Err(refusal) => return refusal.into_response(),

@@ -14,13 +14,13 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
 };
 use baton_api_types::{PROBLEM_JSON, Problem, code};
-use baton_node::{ClientSocket, Pacer, Pool, Slot};
+use baton_node::{Admission, ClientSocket, Pool, Slot};
 use baton_security::{NodeTls, RequestBudget, Stream};
 use heads::{HEAD_BUFFER, HeadSize, MeteredStream};
 use http_body_util::BodyExt;
 use hyper::service::{Service, service_fn};
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
-use opening::{Opener, accept_tls};
+use opening::{Opener, accept_tls, admit_plain};
 use std::{
     future::Future,
     pin::pin,
@@ -93,7 +93,7 @@ pub async fn serve_limited(
 #[derive(Clone, Default)]
 pub struct SharedLimits {
     pub budget: RequestBudget,
-    pub pacer: Pacer,
+    pub admission: Admission,
 }
 
 /// As `serve_limited`, for a server that shares its limits and announces its end.
@@ -107,10 +107,10 @@ pub async fn serve_until(
     leaving: impl Future<Output = ()>,
     shutdown: impl Future<Output = ()>,
     connections_max: usize,
-    SharedLimits { budget, pacer }: SharedLimits,
+    SharedLimits { budget, admission }: SharedLimits,
     tls: Option<Arc<NodeTls>>,
 ) {
-    let opener = Opener { tls, pacer };
+    let opener = Opener { tls, admission };
     let pool = Pool::new(connections_max, EVICT_AFTER);
     let slots = &pool.free;
     let stop = Stop::new();
@@ -257,10 +257,15 @@ async fn serve_client(
         let _ = socket.set_tcp_keepalive(&probes.with_interval(PROBE_INTERVAL));
     }
     let (address, pool) = (stream.peer_addr().ok(), slot.map(|slot| slot.pool.clone()));
-    let mut client = Connection { address, pool, budget, ..Connection::default() };
+    let admission = Some(opener.admission.clone());
+    let mut client = Connection { address, pool, budget, admission, ..Connection::default() };
     let Some(tls) = opener.tls else {
         // Boxed to keep the task of an open connection small.
-        if !Box::pin(opener.pacer.admit_connection(&mut stream, false)).await {
+        let is_admitted = tokio::select! { biased;
+            is = Box::pin(admit_plain(&opener.admission, &mut stream, limits.timeout)) => is,
+            _ = stop.graceful.acquire() => false,
+        };
+        if !is_admitted {
             return;
         }
         #[cfg(madsim)]
@@ -270,7 +275,7 @@ async fn serve_client(
     // Boxed, because the task of every connection would have room for the state of TLS.
     let accepted = tokio::select! { biased;
         _ = stop.graceful.acquire() => return,
-        accepted = Box::pin(accept_tls(&tls, &opener.pacer, stream)) => accepted,
+        accepted = Box::pin(accept_tls(&tls, &opener.admission, stream)) => accepted,
     };
     if let Some((stream, names)) = accepted {
         client.certificate_names = names.into();

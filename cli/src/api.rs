@@ -170,7 +170,7 @@ pub fn http_client(
     credentials: &Credentials,
     cluster: Option<&str>,
 ) -> Result<HttpClient, Error> {
-    let http = HttpClient::new(servers, credentials)?.staying();
+    let http = HttpClient::new(servers, credentials)?.staying().reporting_full_budget();
     match cluster {
         Some(id) => http.with_cluster(id),
         None => Ok(http),

@@ -269,7 +269,7 @@ fn problems_text(cluster: &ClusterView) -> Option<String> {
 }
 
 /// A warning if most of the state budget is in use.
-fn budget_text(cluster: &ClusterView) -> Option<String> {
+pub fn budget_text(cluster: &ClusterView) -> Option<String> {
     let Usage { used_bytes, total_bytes } = cluster.state_budget?;
     let percent = used_bytes.saturating_mul(100).checked_div(total_bytes)?;
     (percent >= BUDGET_WARNING_PERCENT).then(|| {

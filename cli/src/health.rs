@@ -37,7 +37,9 @@ pub fn run(connection: &Connection, local: bool) -> Result<Exit, Failure> {
     let of_nodes = view.iter().flat_map(|v| &v.nodes).flat_map(cluster::node_problems);
     // Before a cluster exists, its problems say what it is waiting for.
     let of_forming = view.iter().filter(|v| v.cluster_id.is_none()).flat_map(|v| &v.problems);
-    let problems: Vec<String> = of_forming.map(|p| printable(&p.text)).chain(of_nodes).collect();
+    let mut problems: Vec<String> =
+        of_forming.map(|p| printable(&p.text)).chain(of_nodes).collect();
+    problems.extend(view.as_ref().and_then(cluster::budget_text));
     if connection.output == Format::Json {
         let nodes = checked.iter().map(|c| node_json(c, view.as_ref()));
         print_json(&serde_json::json!({

@@ -83,8 +83,10 @@ class Server(Launcher):
         return json.loads(text or "true") if 200 <= status < 300 else None
 
     def get(self, path: str) -> Any:
-        """Retries until the read succeeds, because a busy node refuses reads."""
-        return wait_until(lambda: self.call("GET", path))
+        """A read that must succeed at once."""
+        found = self.call("GET", path)
+        assert found is not None, f"GET {path} has failed"
+        return found
 
     def declare(self, topic, partitions):
         wait_until(lambda: self.call("PUT", f"/v1/topics/{topic}", {"partitions": partitions}))

@@ -18,6 +18,7 @@ pub use crate::types::{
     history::{HistoryRecord, Moved},
     state::{GroupState, MemberState, OwnerState},
 };
+pub use class::Class;
 pub use error::{Blockers, GroupError, NAMED_MAX, STATE_LIMIT, describe_missing, list_names};
 pub use health::*;
 pub use keys::*;

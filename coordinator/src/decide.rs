@@ -265,6 +265,7 @@ pub fn decide_timer(draft: &mut Draft, group: &GroupId, timer: &Timer) {
         Timer::CheckRoom => assign_withheld(draft, group),
         Timer::Refresh => refresh_group(draft, group),
         Timer::ExpireTombstones(expired) => tombstones::expire(draft, expired),
+        Timer::ForgetRemovedKeys { until_ms } => removed_keys::forget(draft, *until_ms),
         Timer::Sweep => retention::expire_offsets(draft, group),
         // The shard passes these to `classic::decide_timer`.
         Timer::ExpireClassicSession { .. } | Timer::EndJoinPhase | Timer::EndSyncPhase => {}

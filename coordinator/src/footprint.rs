@@ -10,8 +10,9 @@ use crate::{
     types::{
         classic::Opaque,
         ids::*,
-        keys::{KeyTable, RemovedKey},
+        keys::KeyTable,
         shared::Shared,
+        sizes::{ENTRY_BYTES, of_offset, of_text},
         state::{Group, Member},
         streams::Topology,
         topics::{Layout, MetaCommand, Metadata},
@@ -24,23 +25,19 @@ pub const PARTITION_BYTES: u64 = 512;
 /// A member with its timers, without its texts.
 pub const MEMBER_BYTES: u64 = 1_024;
 const GROUP_BYTES: u64 = 2_048;
-const OFFSET_BYTES: u64 = 128;
 /// A key in both maps of its table, without its name.
 const KEY_BYTES: u64 = 96;
-/// An entry of a map or a list, without its text.
-const ENTRY_BYTES: u64 = 64;
 /// A set of names that is not empty.
 const SET_BYTES: u64 = 256;
 
-/// The estimated size of a group in bytes.
+/// The estimated size of a group in bytes. Its removed keys do not count, because they give way.
 pub fn of_group(group: &Group) -> u64 {
     let offsets: u64 = group.offsets.values().map(|o| of_offset(o.metadata.as_str())).sum();
     let regexes: u64 = group.regexes.keys().map(|r| Part::Regex(r).bytes(group)).sum();
     let keys = group.keys.iter().flat_map(|table| table.all().values());
     let keys: u64 = keys.map(|key| KEY_BYTES + key.name.as_str().len() as u64).sum();
     let suspended: u64 = group.suspensions().map(|(_, s)| ENTRY_BYTES + of_text(&s.reason)).sum();
-    let removed: u64 = group.removed_keys.iter().map(|(name, key)| of_removed_key(name, key)).sum();
-    let keys = keys + suspended + removed + group.keys.as_deref().map_or(0, of_values_and_pools);
+    let keys = keys + suspended + group.keys.as_deref().map_or(0, of_values_and_pools);
     counted(group) + of_members(group) + offsets + regexes + keys + Part::Topics.bytes(group)
 }
 
@@ -167,7 +164,6 @@ impl<'a> Part<'a> {
             | Record::Deleted
             | Record::Keys(_)
             | Record::Suspended { .. }
-            | Record::RemovedKeysExpired { .. }
             | Record::OffsetsRemoved { .. }
             | Record::OffsetsExpired { .. } => one(Part::All),
             Record::Joined(j) => one(Part::Member(&j.member)),
@@ -191,6 +187,7 @@ impl<'a> Part<'a> {
                 | C::Downgraded(_)
                 | C::Assigned { .. } => one(Part::All),
             },
+            Record::RemovedKeysExpired { .. } => [None, None],
             // These change only what `counted` covers.
             Record::Session { .. }
             | Record::Reconciled(_)
@@ -264,20 +261,6 @@ fn of_member(member: &Member) -> u64 {
         + tags
 }
 
-/// Rounded down, so that a few more bytes of metadata are no growth.
-fn of_offset(metadata: &str) -> u64 {
-    OFFSET_BYTES + metadata.len() as u64 / ENTRY_BYTES * ENTRY_BYTES
-}
-
-fn of_removed_key(name: &KeyName, key: &RemovedKey) -> u64 {
-    let offset = of_offset(key.offset.as_ref().map_or("", |o| o.metadata.as_str()));
-    of_text(name.as_str())
-        + offset
-        + key.suspension.as_ref().map_or(0, |s| of_text(&s.reason))
-        + key.value.as_ref().map_or(0, |value| of_text(value.as_str()))
-        + key.pool.as_ref().map_or(0, |pool| of_text(pool.as_str()))
-}
-
 fn of_values_and_pools(table: &KeyTable) -> u64 {
     let pools: u64 = table.pools().values().map(|pool| of_text(pool.as_str())).sum();
     pools + table.values().len() as u64 * ENTRY_BYTES + table.value_bytes() as u64
@@ -317,8 +300,4 @@ fn of_settings(group: &GroupId) -> u64 {
 
 fn of_names(names: &BTreeSet<TopicName>) -> u64 {
     names.iter().map(|name| of_text(name.as_str())).sum()
-}
-
-fn of_text(text: &str) -> u64 {
-    ENTRY_BYTES + text.len() as u64
 }

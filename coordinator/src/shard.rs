@@ -79,6 +79,7 @@ impl Shard {
             limits,
             state: ShardState::default(),
             bytes: 0,
+            removed_bytes: 0,
             group_bytes: BTreeMap::new(),
             budget: Budget::UNLIMITED,
             metadata: Arc::<Metadata>::default(),

@@ -64,6 +64,8 @@ pub enum Timer {
     EndSuspensions { until_ms: u64 },
     /// The state budget needs room, and the leader has known these tombstones for long enough.
     ExpireTombstones(Box<Tombstones>),
+    /// Live state needs the room of the keys that were removed by this wall-clock time.
+    ForgetRemovedKeys { until_ms: u64 },
     /// The state budget may have room for the partitions that the target leaves out.
     CheckRoom,
     /// The load of the last 20 s is added to the history. A job does this without a decision.
@@ -135,6 +137,7 @@ impl Timer {
             | Timer::ReviewHealth
             | Timer::EndSuspensions { .. }
             | Timer::ExpireTombstones(_)
+            | Timer::ForgetRemovedKeys { .. }
             | Timer::CheckRoom
             | Timer::CloseSlot
             | Timer::EndLongPoll { .. } => false,

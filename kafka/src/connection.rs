@@ -5,6 +5,7 @@
 
 mod anonymous;
 mod buffered;
+mod commits;
 mod configs;
 mod coordinators;
 mod hidden;
@@ -157,6 +158,15 @@ fn key_and_version(frame: &[u8]) -> (i16, i16) {
     (i16::from_be_bytes([frame[0], frame[1]]), i16::from_be_bytes([frame[2], frame[3]]))
 }
 
+/// A node's log directories. Clients would take an empty list for a lack of rights.
+fn empty_log_dirs() -> DescribeLogDirsResponse {
+    let none = DescribeLogDirsResponseDescribeLogDirsResult {
+        log_dir: "none".into(),
+        ..Default::default()
+    };
+    DescribeLogDirsResponse { results: vec![none], ..Default::default() }
+}
+
 struct Requests<'a, R> {
     session: &'a Session<'a>,
     client: FrameReader<R>,
@@ -251,6 +261,10 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             if !versions.contains(&version) && (key, version) != (api::OFFSET_COMMIT, 1) {
                 return Err(DecodeError::Version(version).into());
             }
+            let is_commit = key == api::OFFSET_COMMIT && versions.contains(&version);
+            if is_commit && self.session.broker.is_none() {
+                return self.commits(version).await;
+            }
             return self.group_request().await;
         }
         if key == api::METADATA && self.session.broker.is_none() {
@@ -266,13 +280,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             api::METADATA if !self.reaches_upstream() => self.known_metadata().await,
             // Tools ask all brokers and add up the results.
             api::DESCRIBE_LOG_DIRS if self.session.broker.is_none() => {
-                // Clients take an empty list for a lack of rights.
-                let none = DescribeLogDirsResponseDescribeLogDirsResult {
-                    log_dir: "none".into(),
-                    ..Default::default()
-                };
-                let results = vec![none];
-                self.answer_fixed(DescribeLogDirsResponse { results, ..Default::default() }).await
+                self.answer_fixed(empty_log_dirs()).await
             }
             api::LIST_TRANSACTIONS if self.session.broker.is_none() => {
                 self.answer_fixed(ListTransactionsResponse::default()).await
@@ -396,18 +404,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             Some(_) if key == api::LIST_GROUPS => self.upstream_groups(version, body).await?,
             _ => Vec::new(),
         };
-        let denied = self.denied(key, version, body).await?;
-        self.session.heartbeats.note_backlog(self.client.buffered() > 0);
-        let request = GroupRequest {
-            header: header.clone(),
-            body: body.to_vec(),
-            client_host: self.session.client_host,
-            principal: self.session.authentication().principal.clone(),
-            broker: self.session.broker,
-            upstream_groups,
-            denied,
-            heartbeats: self.session.heartbeats.clone(),
-        };
+        let request = GroupRequest { upstream_groups, ..self.authorize(&header, body).await? };
         let (response, claim) = self.build_response(request).await?;
         let response = self.add_upstream_configs(&header, body, response).await?;
         let response = self.list_at_brokers(&header, response).await?;
@@ -420,6 +417,26 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
             _ => response,
         };
         self.answer_read(&header, first_flexible, response, claim).await
+    }
+
+    /// Finds out what the sender of a group request may not use.
+    async fn authorize(
+        &mut self,
+        header: &RequestHeader,
+        body: &[u8],
+    ) -> Result<GroupRequest, ConnectionError> {
+        let denied = self.denied(header.key, header.version, body).await?;
+        self.session.heartbeats.note_backlog(self.client.buffered() > 0);
+        Ok(GroupRequest {
+            header: header.clone(),
+            body: body.to_vec(),
+            client_host: self.session.client_host,
+            principal: self.session.authentication().principal.clone(),
+            broker: self.session.broker,
+            upstream_groups: Vec::new(),
+            denied,
+            heartbeats: self.session.heartbeats.clone(),
+        })
     }
 
     async fn api_versions(&mut self) -> Result<(), ConnectionError> {

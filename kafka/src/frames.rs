@@ -31,16 +31,12 @@ pub enum ConnectionError {
     /// The peer has sent something that is not allowed.
     #[error("{0}")]
     Refused(String),
+    #[error(transparent)]
+    OverBudget(#[from] BudgetError),
 }
 impl From<ErrorKind> for ConnectionError {
     fn from(kind: ErrorKind) -> Self {
         Self::Closed(kind.into())
-    }
-}
-impl From<BudgetError> for ConnectionError {
-    /// The budget logs its refusals itself, at a limited rate.
-    fn from(e: BudgetError) -> Self {
-        io::Error::other(e).into()
     }
 }
 impl From<DecodeError> for ConnectionError {

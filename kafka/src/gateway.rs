@@ -9,8 +9,8 @@ use crate::{
     relay::Relay,
     upstream::{NodeAddress, Upstream, UpstreamConfig},
 };
-use baton_node::{Pacer, Pool, Slot};
-use baton_security::{Authenticator, NodeTls, RequestBudget, is_refused_certificate};
+use baton_node::{Admission, Pool, Slot};
+use baton_security::{Authenticator, BudgetError, NodeTls, RequestBudget, is_refused_certificate};
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -57,8 +57,8 @@ pub struct GatewayConfig {
     pub connections_max: usize,
     /// Shared with the HTTP port.
     pub budget: RequestBudget,
-    /// The node's pacer, for new connections.
-    pub pacer: Pacer,
+    /// The node's admission, for new connections.
+    pub admission: Admission,
 }
 
 impl GatewayConfig {
@@ -218,7 +218,7 @@ impl Gateway {
         }
         let broker = broker.flatten();
         if self.config.tls.is_none()
-            && !self.config.pacer.admit_connection(&mut stream, false).await
+            && !self.config.admission.admit_connection(&mut stream, false).await
         {
             return;
         }
@@ -230,6 +230,11 @@ impl Gateway {
             Ok(()) => {}
             Err(ConnectionError::Closed(error)) => {
                 tracing::debug!(%peer, %error, "Kafka connection closed")
+            }
+            // The budget logs its refusals itself, at a limited rate.
+            Err(ConnectionError::OverBudget(BudgetError::Slow)) => {}
+            Err(ConnectionError::OverBudget(BudgetError::Full)) => {
+                self.config.admission.refuse_for_memory();
             }
             Err(ConnectionError::Refused(reason)) => {
                 tracing::warn!(%peer, reason, "Kafka connection refused")
@@ -256,7 +261,7 @@ impl Gateway {
         tokio::time::timeout(connection::LOGIN_TIMEOUT, stream.readable())
             .await
             .map_err(std::io::Error::other)??;
-        if !self.config.pacer.admit_connection(&mut stream, true).await {
+        if !self.config.admission.admit_connection(&mut stream, true).await {
             return Ok(());
         }
         let (stream, _) =

@@ -2,9 +2,9 @@
 //!
 //! A listener reads a request, and calls [`GroupService::respond`] if its API is one of
 //! [`GroupService::versions`]. As in Kafka, the requests of a connection are handled one after the
-//! other: the next one is read when the future has returned the response. A future is dropped when
-//! its connection is closed. The response to a heartbeat can be a long poll until the next request
-//! arrives, see [`Heartbeats`].
+//! other: the next one is read when the future has returned the response. Only consecutive commits
+//! are handled together. A future is dropped when its connection is closed. The response to a
+//! heartbeat can be a long poll until the next request arrives, see [`Heartbeats`].
 
 mod admin;
 mod batches;
@@ -47,6 +47,7 @@ use crate::codec::{
     },
 };
 use baton_node::ReadBudget;
+use futures_util::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 use std::{
     collections::BTreeMap, future::Future, net::IpAddr, ops::RangeInclusive, pin::Pin, sync::Arc,
 };
@@ -68,6 +69,11 @@ pub trait GroupService: Send + Sync + 'static {
 
     /// Returns the body of the response, without its header. An error closes the connection.
     fn respond(&self, request: GroupRequest) -> GroupFuture<'_>;
+
+    /// Answers consecutive OffsetCommit requests at a node's listener, as if one after the other.
+    fn respond_to_commits(&self, requests: Vec<GroupRequest>) -> CommitsFuture<'_> {
+        Box::pin(stream::iter(requests).then(|request| self.respond(request)).try_collect())
+    }
 
     /// The budget for the responses to reads. `None`: they are not limited.
     fn read_budget(&self) -> Option<&ReadBudget> {
@@ -101,6 +107,9 @@ pub trait GroupService: Send + Sync + 'static {
 
 /// The future of [`GroupService::respond`].
 pub type GroupFuture<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, DecodeError>> + Send + 'a>>;
+
+/// The future of [`GroupService::respond_to_commits`].
+pub type CommitsFuture<'a> = BoxFuture<'a, Result<Vec<Vec<u8>>, DecodeError>>;
 
 /// The future of [`GroupService::read_size`].
 pub type SizeFuture<'a> = Pin<Box<dyn Future<Output = Result<usize, DecodeError>> + Send + 'a>>;

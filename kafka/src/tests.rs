@@ -155,7 +155,7 @@ async fn setup_for(
     let config = GatewayConfig {
         connections_max: crate::CONNECTIONS_MAX,
         budget: Default::default(),
-        pacer: Default::default(),
+        admission: Default::default(),
         node: 1,
         listen,
         nodes,

@@ -10,5 +10,6 @@ pub mod leaders;
 pub mod membership;
 pub mod moved_shards;
 pub mod pings;
+pub mod removed_keys;
 pub mod replicas;
 pub mod stall;

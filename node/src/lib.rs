@@ -18,6 +18,7 @@
 //! | `metrics`, `peer_requests` | the collector; the handler for other nodes' requests |
 //! | `node`, `start` | the public interface |
 
+mod admission;
 mod client_socket;
 mod clock;
 mod cluster;
@@ -28,7 +29,6 @@ mod locks;
 mod messages;
 mod metrics;
 mod node;
-mod pacer;
 mod panics;
 mod peer_requests;
 mod policy;
@@ -47,6 +47,7 @@ mod view;
 mod voters;
 mod wall_clock;
 
+pub use admission::{Admission, Line, Overloaded, Permit, Work};
 pub use baton_raft::PeerError;
 pub use client_socket::ClientSocket;
 pub use clock::Clock;
@@ -65,7 +66,6 @@ pub use messages::{
         ShardStatus, Sickness, Usage, ZoneTolerance,
     },
 };
-pub use pacer::{Deferrable, Overloaded, Pacer, TURN_WAIT};
 pub use panics::catch_panic;
 pub use pool::{Busy, Pool, Slot};
 pub use read_budget::{

@@ -160,8 +160,8 @@ fn add_health(samples: &mut Samples, inner: &Inner) -> Result {
     )?;
     samples.labeled_counter(
         "baton_shed_total",
-        "Connections, joins, commits and reads that this node has refused during an overload.",
-        inner.pacer.shed().map(|(kind, count)| ([("kind", kind)], count)),
+        "Connections and requests that this node has refused during an overload.",
+        inner.admission.refusals().map(|(kind, count)| ([("kind", kind)], count)),
     )?;
     samples.gauge(
         "baton_diverged_replicas",

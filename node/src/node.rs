@@ -15,7 +15,7 @@ use crate::{
     read_budget::ReadBudget,
     reads::events::EventReader,
     replica::queue::{Outcome, ShardMessage},
-    requests::leader::LongPoll,
+    requests::{admission::is_from_stranger, leader::LongPoll},
     state::{inner::Node, outages::Outage, upstream_history::UpstreamHistory},
 };
 use baton_coordinator::{
@@ -55,14 +55,27 @@ impl Node {
         Box::pin(async move {
             let shard = shard_of(&request.group, self.0.config.shards);
             self.omit_needless_owned(&mut request);
+            let (mut deadline, mut _permit) = (deadline, None);
+            // The slow paths are boxed to keep the future of the fast path small.
+            if let Some(work) = self.0.work_of_client(shard, &request) {
+                let (began, raft_group) = (self.0.now(), RaftGroup::of(shard));
+                let turn = Box::pin(self.0.admit(work, &mut request)).await;
+                _permit = Some(turn.map_err(|e| self.0.overloaded(Some(raft_group), e))?);
+                deadline = deadline.saturating_sub(Duration::from_millis(self.0.now() - began));
+            }
             if let Some(decided) = self.0.try_fast_path(shard, &request)
                 && let Outcome::Done(Ok(response)) =
                     self.0.respond_under_lease(shard, decided).await
             {
                 return Ok(response);
             }
-            // Boxed to keep the future of the fast path small.
-            Box::pin(self.0.route_to_leader(shard, request, deadline, None)).await
+            let is_heartbeat = matches!(request.command, Command::Heartbeat(_));
+            let result = Box::pin(self.0.route_to_leader(shard, request, deadline, None)).await;
+            if is_heartbeat && matches!(&result, Err(RequestError::Group(e)) if is_from_stranger(e))
+            {
+                Box::pin(self.0.slow_down_stranger()).await;
+            }
+            result
         })
     }
 

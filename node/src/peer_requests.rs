@@ -1,14 +1,18 @@
 //! Executes the requests of other nodes.
 
 use crate::{
+    admission::Overloaded,
     cluster::leaders,
     messages::peer::{PeerRequest, PeerResponse, decode, encode, encode_status, read_rest},
-    pacer::Overloaded,
     read_budget::{ReadPurpose, SMALL_READ_MAX},
     replica::queue::Outcome,
+    requests::admission::is_from_stranger,
     state::inner::Inner,
 };
-use baton_coordinator::{command::Request, types::encoding::FeatureLevel};
+use baton_coordinator::{
+    command::{Command, Request},
+    types::encoding::FeatureLevel,
+};
 use baton_raft::NodeId;
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -63,7 +67,16 @@ async fn read(
     };
     let claim = match inner.forwarded_reads.admit_for(purpose, size).await {
         Ok(claim) => claim,
-        Err(refusal) => return refuse(refusal.to_string()),
+        Err(refusal) => {
+            let Overloaded { retry_after_ms } = inner.admission.refuse_for_memory();
+            // The senders of other reads try another replica.
+            return match request {
+                PeerRequest::Request(_) => {
+                    encode(level, &PeerResponse::Overloaded { retry_after_ms })
+                }
+                _ => refuse(refusal.to_string()),
+            };
+        }
     };
     let inner = inner.clone();
     match claim.build(async move { answer(&inner, from, level, request, &[]).await }).await {
@@ -73,11 +86,22 @@ async fn read(
 }
 
 async fn execute(inner: &Inner, mut request: Box<Request>) -> PeerResponse {
-    if let Err(Overloaded { retry_after_ms }) = inner.admit_forwarded(&mut request).await {
-        return PeerResponse::Overloaded { retry_after_ms };
-    }
+    let _permit = match inner.work_of(&request) {
+        Some(work) => match Box::pin(inner.admit(work, &mut request)).await {
+            Ok(permit) => Some(permit),
+            Err(Overloaded { retry_after_ms }) => {
+                return PeerResponse::Overloaded { retry_after_ms };
+            }
+        },
+        None => None,
+    };
     let wait = waiting_time(&request);
+    let is_heartbeat = matches!(request.command, Command::Heartbeat(_));
     match inner.request_local(request, wait).await {
+        Outcome::Done(Err(e)) if is_heartbeat && is_from_stranger(&e) => {
+            Box::pin(inner.slow_down_stranger()).await;
+            PeerResponse::Done(Err(e))
+        }
         Outcome::Done(result) => PeerResponse::Done(result),
         Outcome::NotExecuted(reason) => PeerResponse::NotExecuted(reason),
     }

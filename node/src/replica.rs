@@ -3,11 +3,11 @@
 pub mod budget;
 pub mod changes;
 pub mod checksums;
-pub mod client_load;
 pub mod driver;
 pub mod history;
 pub mod latency;
 pub mod queue;
+pub mod retries;
 pub mod rounds;
 pub mod state_machine;
 pub mod step_time;

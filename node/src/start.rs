@@ -3,7 +3,7 @@
 use crate::{
     cluster::{
         addresses, bootstrap, history_budget::trim_history, identity::PeerVerifier, leaders,
-        moved_shards::remove_moved, pings, replicas, stall,
+        moved_shards::remove_moved, pings, removed_keys::forget_removed_keys, replicas, stall,
     },
     config::{NodeConfig, storage_ident},
     errors::StartError,
@@ -115,6 +115,7 @@ fn run(
         inner.spawn(hosting::watch_copies(inner.clone()));
         inner.spawn(remove_moved(inner.clone()));
         inner.spawn(trim_history(inner.clone()));
+        inner.spawn(forget_removed_keys(inner.clone()));
         inner.spawn(watch_pauses(inner.clone()));
         lock(&inner.tasks).push(raft.spawn(Box::pin(stall::watch(inner.clone(), raft.clone()))));
         Ok(node)

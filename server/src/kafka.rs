@@ -146,7 +146,7 @@ pub fn gateway_config(
     Ok(Some(GatewayConfig {
         connections_max: baton_kafka::CONNECTIONS_MAX,
         budget: Default::default(),
-        pacer: Default::default(),
+        admission: Default::default(),
         node,
         listen,
         nodes,

@@ -28,7 +28,7 @@ use std::{
     net::TcpListener,
     path::{Path, PathBuf},
     process::ExitCode,
-    sync::mpsc::Receiver,
+    sync::{Arc, OnceLock, mpsc::Receiver},
     time::{Duration, Instant},
 };
 use tokio::{sync::oneshot::Sender, task::JoinHandle};
@@ -58,11 +58,10 @@ pub fn run(options: Options) -> Result<ExitCode> {
     let data = DataDir::open(dir, id, options.wal_segment_mib << 20, options.join)?;
     Node::allow_return(upgrade::ROLLBACK_WINDOW);
     let backup = pending_backup(dir, &options)?;
-    let listener = listen(http).map_err(|e| bind_error("http", http, e))?;
     let wanted = options.http_max_connections.map(|n| n as usize);
     let (connections_max, kafka_max) = resources::connection_limits(wanted, gateway.is_some());
     let gateway = gateway.map(|gateway| GatewayConfig { connections_max: kafka_max, ..gateway });
-    let port = HttpPort { listener, connections_max };
+    let port = HttpPort::bind(&options, connections_max)?;
     // The node binds this port itself after its restart guard. This check reports a used port now.
     drop(TcpListener::bind(&peer).map_err(|e| bind_error("peer", &peer, e))?);
 
@@ -125,6 +124,28 @@ fn pending_backup(dir: &Path, options: &Options) -> Result<Option<PathBuf>> {
 struct HttpPort {
     listener: TcpListener,
     connections_max: usize,
+    probes: Option<TcpListener>,
+}
+
+impl HttpPort {
+    fn bind(options: &Options, connections_max: usize) -> Result<HttpPort> {
+        let bind = |option, at: &str| listen(at).map_err(|e| bind_error(option, at, e));
+        let listener = bind("http", &options.http)?;
+        let probes = options.probes.as_ref().map(|at| bind("probes", at)).transpose()?;
+        Ok(HttpPort { listener, connections_max, probes })
+    }
+}
+
+/// Serves the probes until the process exits. They report on the node that the result is given.
+fn serve_probes(listener: Option<TcpListener>) -> Result<Arc<OnceLock<Node>>> {
+    const CONNECTIONS_MAX: usize = 64;
+    let node = Arc::<OnceLock<Node>>::default();
+    if let Some(listener) = listener {
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        let (router, never) = (baton_api::probe_router(node.clone()), std::future::pending());
+        tokio::spawn(baton_api::serve_limited(listener, router, never, CONNECTIONS_MAX, None));
+    }
+    Ok(node)
 }
 
 /// Listens with room for as many waiting connections as the system allows. The standard library asks
@@ -250,24 +271,22 @@ async fn serve(
     config: NodeConfig,
     data: &DataDir,
     backup: Option<PathBuf>,
-    HttpPort { listener, connections_max }: HttpPort,
+    HttpPort { listener, connections_max, probes }: HttpPort,
     security: Security,
     gateway: Option<GatewayConfig>,
     Process { profile, signals, delay }: Process,
 ) -> Result<ExitCode> {
     let coordinates_groups = config.limits.external_offsets;
     let mut stopped = exit_on_signal(signals.stop, STOP_TIMEOUT + delay);
-    let open = |path: &Path| {
-        RealDisk::open(path).with_context(|| format!("cannot open {}", path.display()))
-    };
-    let (wal, snapshots) = (open(&data.wal)?, open(&data.snapshots)?);
+    let (wal, snapshots) = (open_disk(&data.wal)?, open_disk(&data.snapshots)?);
     let state = SledLocation(data.state.clone());
     // Health checks are answered during the start too, which can last until all peers answer.
+    let probed = serve_probes(probes)?;
     let refusals = config.raft.refusals.clone();
     let (started, starting) = trigger();
     let early_http = tokio::spawn(baton_api::serve_limited(
         tokio::net::TcpListener::from_std(listener.try_clone()?)?,
-        baton_api::starting_router(std::sync::Arc::new(move || refusals.describe())),
+        baton_api::starting_router(Arc::new(move || refusals.describe())),
         starting,
         connections_max,
         security.tls.clone(),
@@ -287,8 +306,11 @@ async fn serve(
     let budget = RequestBudget::for_memory(profile.memory);
     tokio::spawn(profile::report(node.clone(), profile));
     if let Some(gateway) = gateway {
-        let gateway =
-            GatewayConfig { budget: budget.clone(), pacer: node.pacer().clone(), ..gateway };
+        let gateway = GatewayConfig {
+            budget: budget.clone(),
+            admission: node.admission().clone(),
+            ..gateway
+        };
         kafka::start(gateway, coordinates_groups, node.clone());
     }
     drop(started);
@@ -300,9 +322,10 @@ async fn serve(
         leaving,
         quitting,
         connections_max,
-        baton_api::SharedLimits { budget, pacer: node.pacer().clone() },
+        baton_api::SharedLimits { budget, admission: node.admission().clone() },
         security.tls,
     ));
+    probed.get_or_init(|| node.clone());
     tokio::select! { biased;
         _ = &mut stopped => {}
         error = restore::run_until_failure(&node, backup, began) => return Err(error),
@@ -312,6 +335,10 @@ async fn serve(
     let _ = leave.send(());
     stop(&node, delay, quit, http).await;
     Ok(ExitCode::SUCCESS)
+}
+
+fn open_disk(path: &Path) -> Result<RealDisk> {
+    RealDisk::open(path).with_context(|| format!("cannot open {}", path.display()))
 }
 
 /// The future resolves when the sender sends or is dropped.

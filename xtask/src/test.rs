@@ -53,9 +53,9 @@ const TEST_LIMIT: Duration = Duration::from_secs(240);
 /// A simulation test is a batch of runs, and may share the cores with compilers.
 const BATCH_LIMIT: Duration = Duration::from_secs(25 * 60);
 
-/// Tests that run alone. The log stays within its bound only if snapshots get CPU time, openraft's
-/// suites have timeouts of their own, and 40 members with short sessions can need a whole core.
-const ALONE: [&str; 3] = ["node/node bound::", "openraft_suite", "faults::kills_and_pauses"];
+/// Tests that run alone. The log stays within its bound only if snapshots get CPU time, and
+/// openraft's suites have timeouts of their own.
+const ALONE: [&str; 2] = ["node/node bound::", "openraft_suite"];
 /// Deterministic tests that are too slow for README's test command. The system tier runs them.
 const LONG_TESTS: [&str; 5] = [
     "leadership::tests::every_state",

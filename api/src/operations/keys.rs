@@ -1,6 +1,11 @@
 //! The operations for the keys and the routes of a group.
 
-use super::{Content::Json, Operation, PAGE, PREFIX, Parameter, Type, optional};
+use super::{
+    Content::Json,
+    Operation, PAGE, PREFIX, Parameter, Type,
+    Waits::{AsRead, InNode},
+    optional,
+};
 use crate::{
     backend::Backend,
     handlers::{key_routes, keys},
@@ -25,6 +30,7 @@ impl<B: Backend> Operation<B> {
             method: "get",
             path: "/v1/groups/{group}/keys",
             role: Some(Read),
+            waits: AsRead,
             handler: |method, _| on(method, keys::list::<B>),
             summary: "List a group's keys by name, with their owners",
             body: None,
@@ -40,6 +46,7 @@ impl<B: Backend> Operation<B> {
             method: "get",
             path: "/v1/groups/{group}/removed-keys",
             role: Some(Read),
+            waits: AsRead,
             handler: |method, _| on(method, keys::list_removed::<B>),
             summary: "List a group's removed keys that can still be restored",
             body: None,
@@ -50,6 +57,7 @@ impl<B: Backend> Operation<B> {
             method: "get",
             path: "/v1/keys",
             role: Some(Read),
+            waits: AsRead,
             handler: |method, _| on(method, keys::search::<B>),
             summary: "Search for keys in all groups",
             body: None,
@@ -63,6 +71,7 @@ impl<B: Backend> Operation<B> {
             method: "get",
             path: "/v1/groups/{group}/keys/{key}",
             role: Some(Read),
+            waits: AsRead,
             handler: |method, _| on(method, keys::get::<B>),
             summary: "Get a key with its owner. If a client or proxy rewrites slashes or dots in \
                       the path, list the keys with the name as prefix",
@@ -74,6 +83,7 @@ impl<B: Backend> Operation<B> {
             method: "patch",
             path: "/v1/groups/{group}/keys",
             role: Some(Member),
+            waits: InNode,
             handler: |method, _| on(method, keys::patch::<B>),
             summary: "Add, remove, change, suspend and resume keys. Creates the group if needed",
             body: Some("KeysPatch"),
@@ -94,6 +104,7 @@ impl<B: Backend> Operation<B> {
             method: "put",
             path: "/v1/groups/{group}/keys",
             role: Some(Member),
+            waits: InNode,
             handler: |method, _| on(method, keys::put::<B>),
             summary: "Replace all keys at once. Creates the group if needed",
             body: Some("KeysRequest"),
@@ -114,6 +125,7 @@ impl<B: Backend> Operation<B> {
             method: "get",
             path: "/v1/groups/{group}/routes",
             role: Some(Read),
+            waits: AsRead,
             handler: |method, _| on(method, key_routes::get::<B>),
             summary: "Get the owners of keys or partitions with their addresses, or wait for \
                       changes",

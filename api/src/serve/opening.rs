@@ -1,27 +1,54 @@
 //! Opens a client's connection. That costs as much as several requests, so it waits for its turn.
 
-use baton_node::Pacer;
+use baton_node::Admission;
 use baton_security::{NodeTls, Stream};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use tokio::net::TcpStream;
 
 #[derive(Clone, Default)]
 pub struct Opener {
     pub tls: Option<Arc<NodeTls>>,
-    pub pacer: Pacer,
+    pub admission: Admission,
+}
+
+/// Waits for the first request, at most for `limit`, and then for the connection's turn. A probe needs
+/// no turn. Returns false if the connection should be closed.
+pub async fn admit_plain(admission: &Admission, stream: &mut TcpStream, limit: Duration) -> bool {
+    match begins_with_probe(stream, limit).await {
+        Some(is_probe) => is_probe || admission.admit_connection(stream, false).await,
+        None => false,
+    }
+}
+
+/// None if the client sends nothing.
+#[cfg(not(madsim))]
+async fn begins_with_probe(stream: &mut TcpStream, limit: Duration) -> Option<bool> {
+    let mut first = [0; 16];
+    tokio::time::timeout(limit, stream.peek(&mut first)).await.ok()?.ok()?;
+    let mut words = first.split(|byte| b" ?".contains(byte));
+    Some(matches!(
+        (words.next(), words.next()),
+        (Some(b"GET" | b"HEAD"), Some(b"/healthz" | b"/readyz"))
+    ))
+}
+
+/// The simulated network cannot peek.
+#[cfg(madsim)]
+async fn begins_with_probe(_: &mut TcpStream, _: Duration) -> Option<bool> {
+    Some(false)
 }
 
 /// Starts TLS. Also returns the DNS names in the client's certificate.
 pub async fn accept_tls(
     tls: &NodeTls,
-    pacer: &Pacer,
+    admission: &Admission,
     stream: TcpStream,
 ) -> Option<(Box<impl Stream + use<>>, Vec<String>)> {
     let client = stream.peer_addr().ok();
     #[cfg(not(madsim))]
     let stream = await_hello(stream).await?;
     let mut stream = stream;
-    if !pacer.admit_connection(&mut stream, true).await {
+    if !admission.admit_connection(&mut stream, true).await {
         return None;
     }
     let accepted = tls.accept(stream).await.map(|(stream, names)| (Box::new(stream), names));
@@ -33,7 +60,7 @@ pub async fn accept_tls(
 #[cfg(not(madsim))]
 async fn await_hello(stream: TcpStream) -> Option<TcpStream> {
     use baton_api_types::{Problem, code};
-    const FIRST_BYTE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+    const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
     // TLS starts with a record of type 22, HTTP with a letter.
     let mut first = [22];
     tokio::time::timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first)).await.ok()?.ok()?;

@@ -1,4 +1,6 @@
 use super::*;
+use baton_node::{Line, Work};
+use futures_util::FutureExt;
 use std::convert::Infallible;
 use tokio::io::AsyncReadExt;
 
@@ -118,4 +120,26 @@ async fn idle_connections_and_incomplete_requests_are_closed() {
     assert_eq!(read_until_closed("GET / HTTP/1.1\r\nho").await, "");
     let response = read_until_closed("GET / HTTP/1.1\r\nhost: x\r\n\r\n").await;
     assert!(response.ends_with("here"), "{response}");
+}
+
+#[tokio::test]
+async fn only_a_probe_skips_the_line_of_connections() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    for (request, is_probe) in [
+        ("GET /healthz HTTP/1.1", true),
+        ("HEAD /readyz?verbose HTTP/1.0", true),
+        ("GET /readyz/../v1/groups HTTP/1.1", false),
+        ("POST /healthz HTTP/1.1", false),
+        ("GET /metrics HTTP/1.1", false),
+    ] {
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        client.write_all(request.as_bytes()).await.unwrap();
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.readable().await.unwrap();
+        // This uses up the current period, which cannot end before the test awaits something.
+        let (admission, large) = (Admission::default(), Work::Change { items: 100_000 });
+        let _permit = admission.admit(large, &Line::Named("flood"), LIMITS.timeout).await;
+        let turn = admit_plain(&admission, &mut stream, LIMITS.timeout).now_or_never();
+        assert_eq!(turn, is_probe.then_some(true), "{request}");
+    }
 }

@@ -48,7 +48,7 @@ async fn a_full_class_refuses_only_its_own_requests() {
         assert_eq!(call(at, "POST", HEARTBEAT, &padded_heartbeat(length)).await.status, 200);
     }
     let refused = call(at, "PUT", "/v1/groups/g/offsets", &" ".repeat(BODY_MAX)).await;
-    assert_eq!(refused.problem(code::UNAVAILABLE).retry_after_ms, Some(1_000));
+    assert!(refused.problem(code::UNAVAILABLE).is_overload());
     drop(claim);
     assert_eq!(call(at, "POST", HEARTBEAT, &padded_heartbeat(LARGE_BODY_MAX)).await.status, 200);
 }

@@ -228,6 +228,22 @@ async fn every_read_but_a_probe_needs_a_turn() {
     assert_eq!(served, ["/healthz", "/readyz"]);
 }
 
+#[tokio::test]
+async fn a_probe_waits_only_if_its_connection_repeats_it() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let fake = Fake::default();
+    let at = start(&fake).await;
+    for (path, count) in [("/readyz", 1), ("/readyz", 1), ("/healthz", 3), ("/nothing", 3)] {
+        let request = |last| format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n{last}\r\n");
+        let requests = request("").repeat(count - 1) + &request("connection: close\r\n");
+        let mut stream = tokio::net::TcpStream::connect(at).await.unwrap();
+        stream.write_all(requests.as_bytes()).await.unwrap();
+        stream.read_to_end(&mut Vec::new()).await.unwrap();
+        let turns = std::mem::take(&mut fake.0.lock().unwrap().turns);
+        assert_eq!(turns, [baton_node::Work::Repetition].repeat(count - 1), "{path}");
+    }
+}
+
 #[test]
 fn every_error_of_the_coordinator_has_a_code() {
     use GroupError as G;

@@ -12,8 +12,8 @@ use baton_coordinator::{
     types::topics::*,
 };
 use baton_node::{
-    FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotal, GroupTotals, KeySearch, NodeChange,
-    NodeChangeStatus, ReadBudget, RoutesQuery, TopicOffsets,
+    FoundKeys, GroupLag, GroupPage, GroupRead, GroupTotal, GroupTotals, KeySearch, Line,
+    NodeChange, NodeChangeStatus, Permit, ReadBudget, RoutesQuery, TopicOffsets, Work,
 };
 use baton_security::Stream as Connection;
 use baton_testkit::PATIENCE;
@@ -71,6 +71,7 @@ pub struct Inner {
     pub not_ready: bool,
     /// No read gets a turn.
     pub is_shedding: bool,
+    pub turns: Vec<Work>,
     /// Groups that every list and stream names.
     pub shown: &'static [&'static str],
     /// The lag of every group.
@@ -99,13 +100,11 @@ impl Fake {
     }
 }
 impl Backend for Fake {
-    async fn admit_read(&self, _: Option<GroupId>) -> Result<(), BackendError> {
+    async fn admit(&self, work: Work, _: Line) -> Result<Permit, BackendError> {
+        self.0.lock().unwrap().turns.push(work);
         let reason = "no turn".into();
         let refusal = BackendError::Overloaded { reason, leader_http: None, retry_after_ms: 1 };
-        if self.0.lock().unwrap().is_shedding { Err(refusal) } else { Ok(()) }
-    }
-    async fn admit_status(&self, _: &str) -> Result<(), BackendError> {
-        self.admit_read(None).await
+        if self.0.lock().unwrap().is_shedding { Err(refusal) } else { Ok(Permit::default()) }
     }
     async fn request(
         &self,

@@ -189,6 +189,8 @@ impl ShardHarness {
         self.shard.replay(entry);
         let bytes: u64 = self.shard.state().groups.values().map(|g| footprint::of_group(g)).sum();
         assert_eq!(self.shard.state_bytes(), bytes, "replay follows the size through {entry:?}");
+        let removed = self.shard.state().groups.values().map(|g| g.removed_keys.total().bytes);
+        assert_eq!(self.shard.removed_bytes(), removed.sum::<u64>(), "{entry:?}");
         let mut added = Vec::new();
         for change in self.shard.take_history() {
             match change {

@@ -149,13 +149,13 @@ def outcome(action, *args):
 
 
 def administer(action, address, user, *args):
-    """Retries with a new client if the coordinator has moved or is busy. librdkafka gives up.
+    """Retries with a new client if the coordinator has moved, which librdkafka does not do.
 
     A new cluster spreads its leaders during the first seconds.
     """
     for attempt in range(5):
         result = outcome(action, administrator(address, user, attempt), *args)
-        if not any(error in str(result) for error in ("NOT_COORDINATOR", "LOAD_IN_PROGRESS")):
+        if "NOT_COORDINATOR" not in str(result):
             break
         time.sleep(1)
     return result

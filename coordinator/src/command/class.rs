@@ -2,7 +2,8 @@
 
 use super::{Command, KeysCommand, classic::ClassicCommand};
 
-enum Class {
+/// What a command does.
+pub enum Class {
     /// A read of what is stored.
     Lookup,
     /// A read that relies on a consistent group.
@@ -18,13 +19,15 @@ enum Class {
     Store {
         creates: bool,
         restores: bool,
+        /// How many offsets or keys it names. A value counts as several.
+        items: usize,
     },
     /// Any other change to an existing group.
     Change,
 }
 
 impl Command {
-    fn class(&self) -> Class {
+    pub fn class(&self) -> Class {
         use {ClassicCommand as C, Command::*, KeysCommand as K};
         match self {
             Describe | FetchOffsets { .. } | History { .. } | IssueTicket(_) => Class::Lookup,
@@ -35,14 +38,22 @@ impl Command {
             StreamsHeartbeat(h) => Class::Heartbeat { joins: h.epoch == 0 },
             Classic(C::Join(_)) => Class::ClassicJoin,
             Leave(_) | Classic(C::Sync(_) | C::Heartbeat(_) | C::Leave(_)) => Class::Membership,
-            Commit(c) => Class::Store { creates: true, restores: c.member.is_none() },
-            Keys(K::Change(_)) => Class::Store { creates: true, restores: true },
-            Keys(K::Commit { commit: c, .. }) => {
-                Class::Store { creates: false, restores: c.member.is_none() }
+            Commit(c) | Keys(K::Commit { commit: c, .. }) => Class::Store {
+                creates: matches!(self, Commit(_)),
+                restores: c.member.is_none(),
+                items: c.offsets.len(),
+            },
+            Keys(K::Change(c)) => {
+                let names = c.add.len() + c.remove.len() + c.suspend.len() + c.resume.len();
+                Class::Store { creates: true, restores: true, items: names + 4 * c.values.len() }
             }
-            KafkaCommit(_) | Classic(C::Commit(_)) | InheritEpoch { .. } => {
-                Class::Store { creates: true, restores: false }
+            KafkaCommit(c) => {
+                Class::Store { creates: true, restores: false, items: c.offsets.len() }
             }
+            Classic(C::Commit(c)) => {
+                Class::Store { creates: true, restores: false, items: c.offsets.len() }
+            }
+            InheritEpoch { .. } => Class::Store { creates: true, restores: false, items: 0 },
             DeleteOffsets { .. } | DeleteGroup { .. } | Keys(K::DeleteGroup) => Class::Change,
             Keys(K::DeleteOffset { .. }) | RemoveMember { .. } | Repair | Rebalance => {
                 Class::Change

@@ -40,8 +40,7 @@ fn apply(draft: &mut Draft, group: &GroupId, change: &KeysChange) -> Result<Resp
     let none = KeyTable::default();
     let table = draft.group().and_then(|g| g.keys.as_deref()).unwrap_or(&none);
     let (mut record, mut view) = difference(draft.group(), table, change);
-    record.kept_since =
-        removed_keys::removal_time(draft.context).filter(|_| view.removed.count > 0);
+    record.kept_since = removed_keys::removal_time(draft.context, record.removed.len());
     view.keeps_removed = record.kept_since.is_some();
     let (suspend, resume) = suspensions(draft, table, change, &mut view)?;
     check_change(table, change, &view)?;

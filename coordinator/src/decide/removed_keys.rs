@@ -4,17 +4,16 @@
 //! sync removes `acme` at offset 4711, `baton keys add` brings it back at that offset.
 
 use crate::{
-    budget::Budget,
     command::{RemovedKeyView, Response},
     draft::{Context, Draft},
     records::Record,
-    types::{ids::KeyName, keys::*, state::Group},
+    types::{history_kind::HistoryKind, ids::KeyName, keys::*, sizes::OFFSET_BYTES, state::Group},
 };
 
-/// The timestamp for keys that are removed now. Returns `None` if they cannot be kept, because the
-/// state budget is nearly exhausted.
-pub fn removal_time(context: &Context) -> Option<RemovalTime> {
-    let keeps = !context.room.budget.is_tight();
+/// The timestamp for this number of keys that are removed now. Returns `None` if they cannot be kept,
+/// because live state leaves no room for them. A key needs room for an offset even if it has none.
+pub fn removal_time(context: &Context, keys: usize) -> Option<RemovalTime> {
+    let keeps = keys > 0 && keys as u64 * OFFSET_BYTES <= context.room.budget.free;
     keeps.then_some(RemovalTime { wall_ms: context.wall_us / 1_000, time_ms: context.time_ms })
 }
 
@@ -23,23 +22,33 @@ pub fn removal_time(context: &Context) -> Option<RemovalTime> {
 ///
 /// - A key expires after [`REMOVED_KEY_MS`]: if it is removed at noon, it stays until the next
 ///   noon.
-/// - All removed keys expire when the state budget is tight, to make room for live state. With a
-///   budget of 128 MiB, that is when less than 8 MiB is free.
-/// - Above [`KEYS_MAX`] removed keys, the oldest expire first, and keys that were removed together
-///   expire together. After two removals of 60,000 keys each, only the second can be undone.
-pub fn expired_until(group: &Group, budget: Budget, time_ms: u64) -> Option<u64> {
-    let mut times: Vec<u64> = group.removed_keys.values().map(|key| key.at.time_ms).collect();
-    let is_expired = |at: &u64| budget.is_tight() || at + REMOVED_KEY_MS <= time_ms;
-    let expired = times.iter().copied().filter(is_expired).max();
-    let excess = times.len().checked_sub(KEYS_MAX + 1).map(|n| *times.select_nth_unstable(n).1);
-    expired.max(excess)
+/// - Above [`KEYS_MAX`] removed keys, or [`VALUES_MAX`] bytes of their values, the oldest expire
+///   first, and keys that were removed together expire together. After two removals of 60,000 keys
+///   each, only the second can be undone.
+pub fn expired_until(group: &Group, time_ms: u64) -> Option<u64> {
+    let mut kept = group.removed_keys.total();
+    let expired = group.removed_keys.oldest_first().take_while(|(at, amount)| {
+        let is_excess = kept.keys > KEYS_MAX || kept.value_bytes > VALUES_MAX;
+        kept.subtract(*amount);
+        is_excess || at.time_ms + REMOVED_KEY_MS <= time_ms
+    });
+    expired.last().map(|(at, _)| at.time_ms)
 }
 
 pub fn expire(draft: &mut Draft) {
-    let c = draft.context;
-    if let Some(time_ms) = draft.group().and_then(|g| expired_until(g, c.room.budget, c.time_ms)) {
+    if let Some(time_ms) = draft.group().and_then(|g| expired_until(g, draft.context.time_ms)) {
         draft.add_record(Record::RemovedKeysExpired { time_ms });
     }
+}
+
+/// Makes room for live state: forgets the keys that were removed by this wall-clock time.
+pub fn forget(draft: &mut Draft, until_ms: u64) {
+    let Some(group) = draft.group() else { return };
+    let old = group.removed_keys.oldest_first().take_while(|(at, _)| at.wall_ms <= until_ms);
+    let Some((last, (at, _))) = old.enumerate().last() else { return };
+    let cause = format!("the state budget needs the room of removed keys: {} forgotten", last + 1);
+    draft.add_history(HistoryKind::KeysForgotten, cause, None);
+    draft.add_record(Record::RemovedKeysExpired { time_ms: at.time_ms });
 }
 
 /// Lists up to `limit` removed keys whose names begin with `prefix`, starting at `first`.

@@ -6,7 +6,6 @@
 
 use super::{removed_keys, topics::classic_subscriptions};
 use crate::{
-    budget::Budget,
     draft::Draft,
     records::Record,
     types::{
@@ -16,14 +15,8 @@ use crate::{
 };
 
 /// Whether [`expire_offsets`] would change the group at this time of the shard.
-pub fn needs_sweep(
-    id: &GroupId,
-    group: &Group,
-    image: &Metadata,
-    budget: Budget,
-    time_ms: u64,
-) -> bool {
-    removed_keys::expired_until(group, budget, time_ms).is_some()
+pub fn needs_sweep(id: &GroupId, group: &Group, image: &Metadata, time_ms: u64) -> bool {
+    removed_keys::expired_until(group, time_ms).is_some()
         || offsets_of_deleted_topics(group, image).next().is_some()
         || is_idle(id, group, image, time_ms)
             && (is_empty(group) || !expiring_offsets(id, group, image).is_empty())

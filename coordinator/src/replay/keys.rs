@@ -6,6 +6,7 @@ use crate::{
     types::{
         ids::*,
         keys::*,
+        removed_keys::RemovedKeys,
         shared::Shared,
         shared_map::SharedMap,
         state::{CommittedOffset, Group},
@@ -100,7 +101,7 @@ fn restore_keys(group: &mut Group, change: &KeysChanged) {
 }
 
 pub(super) fn removed_keys_expired(group: &mut Group, time_ms: u64) {
-    group.removed_keys.retain(|_, key| key.at.time_ms > time_ms);
+    group.removed_keys.expire(time_ms);
 }
 
 /// Frees the number of a removed key, and keeps its last offset. Returns false for other numbers.
@@ -108,11 +109,15 @@ fn free(
     table: &mut KeyTable,
     number: i32,
     offsets: &SharedMap<Partition, CommittedOffset>,
-    removed_keys: &mut SharedMap<KeyName, Shared<RemovedKey>>,
+    removed_keys: &mut RemovedKeys,
 ) -> bool {
     let key = table.all().get(&number).filter(|key| key.is_removed);
-    if let Some(kept) = key.and_then(|key| removed_keys.get_mut(&key.name)) {
-        kept.offset = offsets.get(&key_partition(number)).cloned();
+    let offset = offsets.get(&key_partition(number));
+    if let Some(Key { name, .. }) = key
+        && let Some(kept) = removed_keys.get(name).filter(|kept| kept.offset.as_ref() != offset)
+    {
+        let kept = RemovedKey { offset: offset.cloned(), ..RemovedKey::clone(kept) };
+        removed_keys.insert(name.clone(), kept.into());
     }
     table.free(number)
 }

@@ -37,6 +37,7 @@ pub struct Shard {
     pub(super) state: ShardState,
     /// The estimated size of `state`.
     pub(super) bytes: u64,
+    pub(super) removed_bytes: u64,
     /// Each group's part of `bytes`.
     pub(super) group_bytes: BTreeMap<GroupId, u64>,
     pub(super) budget: Budget,

@@ -1,10 +1,11 @@
 //! The size of a shard's state, and the room that its leader has for a group (`safety.md` 39).
 
-use super::{entry_builder::EntryBuilder, fields::Shard, leader_state::LeaderState};
+use super::{actions::Now, entry_builder::EntryBuilder, fields::Shard, leader_state::LeaderState};
 use crate::{
     budget::{Budget, Room},
     footprint,
     records::*,
+    timer::Timer,
     types::{ids::*, state::*},
 };
 use std::collections::BTreeMap;
@@ -14,6 +15,38 @@ impl Shard {
     pub fn state_bytes(&self) -> u64 {
         let in_flight = self.leader_state.as_ref().and_then(|l| l.in_flight.as_ref());
         self.bytes + in_flight.map_or(0, |f| f.growth)
+    }
+
+    /// The estimated size of the removed keys, which [`state_bytes`](Self::state_bytes) leaves out.
+    pub fn removed_bytes(&self) -> u64 {
+        self.removed_bytes
+    }
+
+    /// The wall-clock times and sizes of each group's oldest removals, until they add up to `bytes`.
+    pub fn oldest_removals(&self, bytes: u64) -> BTreeMap<u64, u64> {
+        let mut removals = BTreeMap::new();
+        for group in self.state.groups.values() {
+            let mut listed = 0;
+            for (at, amount) in group.removed_keys.oldest_first() {
+                if listed >= bytes {
+                    break;
+                }
+                *removals.entry(at.wall_ms).or_default() += amount.bytes;
+                listed += amount.bytes;
+            }
+        }
+        removals
+    }
+
+    /// Forgets the keys that were removed by this wall-clock time, if this node leads.
+    pub fn forget_removed_keys(&mut self, until_ms: u64, now: Now) {
+        let Some(leader) = &mut self.leader_state else { return };
+        for (id, group) in &self.state.groups {
+            let oldest = group.removed_keys.oldest_first().next();
+            if oldest.is_some_and(|(at, _)| at.wall_ms <= until_ms) {
+                leader.queue_timer(id, Timer::ForgetRemovedKeys { until_ms }, now);
+            }
+        }
     }
 
     /// The estimated size of an applied group in bytes. 0 if it does not exist.
@@ -49,6 +82,8 @@ impl Shard {
             _ => footprint::change(before, after, &[Record::Created]),
         };
         self.bytes = self.bytes.saturating_add_signed(change);
+        let removed = |g: Option<&Group>| g.map_or(0, |g| g.removed_keys.total().bytes);
+        self.removed_bytes = self.removed_bytes + removed(after) - removed(before);
         if after.is_none() {
             self.group_bytes.remove(&batch.group);
         } else if change != 0 {

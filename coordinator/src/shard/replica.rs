@@ -170,6 +170,7 @@ impl Shard {
         self.group_bytes =
             state.groups.iter().map(|(id, g)| (id.clone(), footprint::of_group(g))).collect();
         self.bytes = self.group_bytes.values().sum();
+        self.removed_bytes = state.groups.values().map(|g| g.removed_keys.total().bytes).sum();
         (self.state, self.changed, self.history) = (state, BTreeSet::new(), Vec::new());
     }
     /// The groups that changed since the last call, and the state without groups. Cheap, because

@@ -8,7 +8,7 @@
 //!
 //! Only a member's own request renews its session (`safety.md` 53), so a dead member expires however
 //! often its group changes. [`restarts_session`] lists what else a batch may do, and
-//! [`Shard::heartbeat_delayed`] covers heartbeats that wait behind commits.
+//! [`Shard::heartbeat_delayed`] covers heartbeats that wait behind other requests.
 
 use super::{actions::Now, fields::Shard, leader_state::LeaderState};
 use crate::{
@@ -74,36 +74,32 @@ pub(super) fn note_sender(
     }
 }
 
-/// The session timeout of a dynamic Kafka member. None for members that keep their partitions without
-/// a connection.
-fn session_of(group: &Group, member: &MemberId) -> Option<u64> {
+/// The session timeout of a Kafka member, and whether the member is static.
+fn kafka_session(group: &Group, member: &MemberId) -> Option<(u64, bool)> {
     match group.kind() {
         GroupKind::Classic(c) => {
-            c.members.get(member).filter(|m| m.instance_id.is_none()).map(|m| m.session_timeout_ms)
+            c.members.get(member).map(|m| (m.session_timeout_ms, m.instance_id.is_some()))
         }
         GroupKind::Consumer | GroupKind::Streams(_) => {
-            let m =
-                group.members.get(member).filter(|m| m.is_kafka() && m.instance_id.is_none())?;
-            Some(m.session_enforced_ms)
+            let m = group.members.get(member).filter(|m| m.is_kafka())?;
+            Some((m.session_enforced_ms, m.instance_id.is_some()))
         }
     }
 }
 
 impl Shard {
     /// Renews the running session of a Kafka member that was heard at `heard_at`, but whose
-    /// heartbeats wait behind its commits (`safety.md` 37). A classic group needs no such call,
-    /// because commits renew its sessions.
-    pub fn heartbeat_delayed(&mut self, group: &GroupId, member: &MemberId, heard_at: Millis) {
-        let Some(leader) = &mut self.leader_state else { return };
-        let stored = self.state.groups.get(group).and_then(|g| g.members.get(member));
-        let timer = Timer::ExpireSession { member: member.clone() };
-        if let Some(m) = stored.filter(|m| m.is_kafka())
-            && leader
-                .timers
-                .deadline(group, &timer)
-                .is_some_and(|at| at < heard_at + m.session_enforced_ms)
+    /// heartbeats wait behind its commits or its join (`safety.md` 37).
+    pub fn heartbeat_delayed(&mut self, id: &GroupId, member: &MemberId, heard_at: Millis) {
+        let (Some(leader), Some(group)) = (&mut self.leader_state, self.state.groups.get(id))
+        else {
+            return;
+        };
+        let timer = Timer::session(group.kind(), member.clone());
+        if let Some((session_ms, _)) = kafka_session(group, member)
+            && leader.timers.deadline(id, &timer).is_some_and(|at| at < heard_at + session_ms)
         {
-            leader.timers.renew(group, timer, heard_at, m.session_enforced_ms);
+            leader.timers.renew(id, timer, heard_at, session_ms);
         }
     }
 
@@ -122,8 +118,9 @@ impl Shard {
         if leader.group(group).long_polls.contains_key(member) {
             return;
         }
-        let session = self.state.groups.get(group).and_then(|g| session_of(g, member));
-        let Some(session_ms) = session else { return };
+        // A static member keeps its partitions without a connection.
+        let session = self.state.groups.get(group).and_then(|g| kafka_session(g, member));
+        let Some((session_ms, false)) = session else { return };
         let Some(session @ (session_ends, _)) = leader.timers.session(group, member) else {
             return;
         };

@@ -214,7 +214,7 @@ pub(super) fn sweep_retention(
         }
         checked += 1;
         leader.swept = Some(id.clone());
-        if decide::needs_sweep(id, g, image, budget, time_ms) {
+        if decide::needs_sweep(id, g, image, time_ms) {
             leader.queue_timer(id, Timer::Sweep, now);
         }
         if budget.free < budget.limit / 2 {

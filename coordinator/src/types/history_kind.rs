@@ -48,6 +48,7 @@ kinds! {
     HandingOver = "handing_over",
     HoldReleased = "hold-released",
     Joined = "joined",
+    KeysForgotten = "keys_forgotten",
     KeysResumed = "keys_resumed",
     KeysSuspended = "keys_suspended",
     Keys = "keys",

@@ -8,8 +8,9 @@ use super::{
     group_encoding,
     history::HistoryMark,
     ids::*,
-    keys::{KeyTable, RemovedKey},
+    keys::KeyTable,
     pause::Pause,
+    removed_keys::RemovedKeys,
     shared::{PartitionSet, Shared},
     shared_map::SharedMap,
     streams::StreamsGroup,
@@ -127,8 +128,8 @@ pub struct Group {
     #[serde(default, with = "since_v0_4", skip_serializing_if = "Option::is_none")]
     pub abandoned_at_ms: Option<u64>,
     /// Removed keys that can be restored. No other key has one of these names.
-    #[serde(default, with = "since_v0_4", skip_serializing_if = "SharedMap::is_empty")]
-    pub removed_keys: SharedMap<KeyName, Shared<RemovedKey>>,
+    #[serde(default, with = "since_v0_4", skip_serializing_if = "RemovedKeys::is_empty")]
+    pub removed_keys: RemovedKeys,
     /// The fingerprints of the last processes that may have joined with `predecessor_dead`, oldest
     /// first. They outlast the tombstones. None until the first record of them.
     #[serde(default, with = "since_v0_5", skip_serializing_if = "Option::is_none")]
@@ -222,7 +223,7 @@ impl Group {
             streams: None,
             keys: None,
             abandoned_at_ms: None,
-            removed_keys: SharedMap::default(),
+            removed_keys: RemovedKeys::default(),
             claimants: None,
             inherited_epoch: None,
         }

@@ -164,6 +164,22 @@ fn a_delayed_heartbeat_renews_the_session_of_a_kafka_member_only() {
 }
 
 #[test]
+fn a_delayed_heartbeat_renews_the_session_of_a_classic_member() {
+    let mut w = ShardHarness::new(&[("t", 4)]);
+    let mut c = ClassicClient { session_ms: 40_000, ..ClassicClient::new("c") };
+    let joins = w.start_join(&mut c);
+    w.advance(3_000);
+    c.joined(w.response(joins).expect("the join phase is over"));
+    w.request(c.sync(&[(&c, "x")])).expect("the assignment is accepted");
+    w.advance(30_000);
+    w.shard.heartbeat_delayed(&"g".into(), &c.id.as_str().into(), w.now.mono_ms);
+    w.advance(39_999);
+    assert!(has_members(&w));
+    w.advance(1);
+    assert!(!has_members(&w));
+}
+
+#[test]
 fn a_connection_can_end_after_a_delayed_heartbeat() {
     let (mut w, _) = harness();
     w.advance(3_000);

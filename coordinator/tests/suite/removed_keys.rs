@@ -77,14 +77,44 @@ fn a_removed_key_is_kept_for_a_day_even_if_its_group_would_expire() {
 }
 
 #[test]
-fn removed_keys_give_way_to_other_state() {
-    let (mut h, _) = start();
-    send(&mut h, change(&["ace"], &["acme"])).unwrap();
+fn removed_keys_take_none_of_the_budget_and_are_forgotten_oldest_first() {
+    let (mut h, a) = start();
+    h.request(a.leave_request()).unwrap();
+    send(&mut h, change(&["ace", "bolt"], &["acme"])).unwrap();
+    h.advance(5);
+    let before = h.shard.state_bytes();
+    send(&mut h, change(&[], &["ace"])).unwrap();
+    assert!(h.shard.state_bytes() < before);
+    let removals = Vec::from_iter(h.shard.oldest_removals(u64::MAX));
+    assert_eq!(removals.iter().map(|(_, bytes)| bytes).sum::<u64>(), h.shard.removed_bytes());
+    assert_eq!(Vec::from_iter(h.shard.oldest_removals(1)), removals[..1]);
+
     h.budget = 1_024;
     h.advance(601_000);
-    assert_eq!(removed(&mut h), []);
-    assert!(!send(&mut h, change(&[], &["ace"])).unwrap().keeps_removed);
-    assert_eq!(removed(&mut h), []);
+    assert!(send(&mut h, change(&["cato"], &[])).is_ok(), "it fits into the reserve");
+    assert_eq!(removed(&mut h).len(), 2, "only the node forgets them");
+    h.shard.forget_removed_keys(removals[0].0, h.now);
+    h.advance(1);
+    assert_eq!(removed(&mut h), [(1, None)]);
+    assert!(h.history.values().any(|record| record.kind.as_str() == "keys_forgotten"));
+    assert!(!send(&mut h, change(&[], &["bolt"])).unwrap().keeps_removed);
+}
+
+#[test]
+fn the_oldest_removals_are_forgotten_beyond_the_limit_on_values() {
+    const COUNT: usize = VALUES_MAX / 1_024 / 2;
+    let mut h = ShardHarness::new(&[]);
+    for (round, kept) in [(0, 0), (1, COUNT), (2, 2 * COUNT), (3, 2 * COUNT)] {
+        let names = || (0..COUNT).map(|n| KeyName::from(format!("{round}-{n}")));
+        let value = "v".repeat(1_024);
+        let values = names().map(|name| (name, value.as_str().into())).collect();
+        let add = names().map(|name| (name, None)).collect();
+        h.advance(1);
+        let list = KeysChange { add, values, replaces: true, force: true, ..change(&[], &[]) };
+        send(&mut h, list).unwrap();
+        assert_eq!(h.group().removed_keys.len(), kept);
+    }
+    assert!(!h.group().removed_keys.contains_key(&"0-0".into()));
 }
 
 #[test]

@@ -70,7 +70,11 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
         self.flush_responses().await?;
         tokio::select! { biased;
             Err(closed) = self.client.peek(1) => Err(closed.into()),
-            claim = budget.admit(size) => Ok(Some(claim.map_err(io::Error::other)?)),
+            claim = budget.admit(size) => {
+                let admission = &self.session.gateway.config.admission;
+                let claim = claim.inspect_err(|_| _ = admission.refuse_for_memory());
+                Ok(Some(claim.map_err(io::Error::other)?))
+            }
         }
     }
 

@@ -52,7 +52,7 @@ impl<R: AsyncRead + Unpin> Requests<'_, R> {
     }
 
     /// Waits for the response to another request, and notes what that shows about the client.
-    async fn await_other(&mut self, mut response: GroupFuture<'_>) -> Result<Vec<u8>, DecodeError> {
+    pub(super) async fn await_other<F: Future + Unpin>(&mut self, mut response: F) -> F::Output {
         let began = Instant::now();
         self.session.heartbeats.note_request(began);
         let is_unknown = !self.session.heartbeats.is_pipelining();

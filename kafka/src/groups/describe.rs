@@ -35,7 +35,7 @@ use baton_coordinator::{
         topics::Metadata,
     },
 };
-use baton_node::{Deferrable, RequestError};
+use baton_node::RequestError;
 use futures_util::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +56,7 @@ impl NodeGroups {
             let message = format!("group {group} uses no Kafka topic: run `baton group describe`");
             return Err((GROUP_ID_NOT_FOUND, message));
         }
-        self.admit(caller, group, Deferrable::Read).await.map_err(|e| (e.code(), e.to_string()))?;
+        let _permit = self.admit_read(group).await.map_err(|e| (error_code(&e), e.to_string()))?;
         match self.request(group, Command::Describe).await {
             Ok(Response::Group(view)) => Ok(keep_upstream_topics(*view, &self.node.metadata())),
             Ok(_) => Err((UNEXPECTED, "unexpected response: report this as a bug".into())),

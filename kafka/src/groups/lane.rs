@@ -298,6 +298,9 @@ impl Lane {
         loop {
             let reason = match self.attempt(state, offsets).await {
                 Ok(answers) => return Ok(answers),
+                Err(Attempt::Failed(LaneError::NotLeader)) if self.regains_lease(start).await => {
+                    continue;
+                }
                 // A client may end its transaction after an error, so the upstream must not carry
                 // out the request later.
                 Err(Attempt::Failed(e)) if is_uncertain && retry_for.is_none() => {

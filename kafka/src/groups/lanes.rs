@@ -18,6 +18,7 @@
 use super::{
     lane::{ANSWER_TIMEOUT, Answers, Lane, LaneError, OffsetRequest, stays_upstream},
     lock::{LockError, UpstreamGroup},
+    long_polls::RENEWAL_INTERVAL,
     service::request,
     unused::drop_unused_groups,
 };
@@ -35,7 +36,7 @@ use baton_coordinator::{
     command::{Command, Response},
     types::ids::GroupId,
 };
-use baton_node::{Node, RequestError};
+use baton_node::{Line, Node, Permit, RequestError, Work};
 use futures_util::{StreamExt, stream};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -74,22 +75,40 @@ impl Lanes {
         Self(shared)
     }
 
-    /// Locks the group at the upstream, then executes the join of a member.
+    /// Executes the join of a classic member.
     pub async fn join(
         &self,
         group: &str,
         command: Command,
     ) -> Result<Result<Response, RequestError>, LaneError> {
-        self.lock_for_join(group, &command).await?;
+        // A classic join waits for the other members, so it keeps no permit.
+        self.prepare_join(group, &command).await?;
         Ok(self.request_as_leader(group, command).await)
     }
 
-    /// Returns when the member may join.
+    /// Returns when the group is locked, and it is the join's turn.
+    pub async fn prepare_join(&self, group: &str, command: &Command) -> Result<Permit, LaneError> {
+        self.lock_for_join(group, command).await?;
+        let (node, group) = (&self.0.node, GroupId::from(group));
+        if let Command::Classic(ClassicCommand::Join(join)) = command
+            && joins_again(command)
+            && node.read_group(&group, |g| g.has_member(&join.member)) == Some(true)
+        {
+            // The group waits for its members only for their rebalance timeout.
+            let patience = Duration::from_millis(join.rebalance_timeout_ms / 2);
+            let renewals = Duration::from_millis(join.session_timeout_ms / 3).max(RENEWAL_INTERVAL);
+            node.admit_member(Work::Rejoin, (&group, &join.member), patience, renewals).await;
+            return Ok(Permit::default());
+        }
+        Ok(node.admit(Work::Join, Line::Group(group)).await?)
+    }
+
+    /// Returns when no consumer can join at the upstream any more.
     ///
     /// A classic member that joins again does not depend on the upstream (`safety.md` 31). If it were
     /// refused, it would lose its session. kafkajs would keep sending heartbeats instead, and send
     /// its commits to the former leader forever.
-    pub async fn lock_for_join(&self, group: &str, command: &Command) -> Result<(), LaneError> {
+    async fn lock_for_join(&self, group: &str, command: &Command) -> Result<(), LaneError> {
         let lane = self.0.lane(group.into());
         let locking = lane.clone();
         // A task, because the lock must be complete even if the client gives up.

@@ -37,7 +37,7 @@ const BUSY_INTERVAL_MS: Millis = 250;
 /// It keeps that interval for a while, because Java's client logs each change.
 const BUSY_FOR: Duration = Duration::from_secs(10);
 /// How often commits renew a session in place of the heartbeats that wait behind them.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a client does while the response to its heartbeat is late.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -151,9 +151,6 @@ impl Heartbeats {
     pub fn note_backlog(&self, has_backlog: bool) {
         self.has_backlog.store(has_backlog, Relaxed);
     }
-    pub fn has_backlog(&self) -> bool {
-        self.has_backlog.load(Relaxed)
-    }
     /// Whether nothing tells which client this is. Its heartbeats are never long polls.
     pub fn is_anonymous(&self) -> bool {
         !self.has_name.load(Relaxed) && self.habit() == Habit::Stops
@@ -266,7 +263,7 @@ impl Heartbeats {
     /// Whether the current commit has to renew its member's session.
     pub fn is_renewal_due(&self) -> bool {
         let last = locked(&self.commits).last_renewal;
-        self.has_backlog() && last.is_none_or(|at| at.elapsed() >= RENEWAL_INTERVAL)
+        self.has_backlog.load(Relaxed) && last.is_none_or(|at| at.elapsed() >= RENEWAL_INTERVAL)
     }
     /// A commit has renewed the session of this member.
     pub fn note_renewal(&self, group: &str, member: &MemberId) {

@@ -1,5 +1,6 @@
-//! OffsetCommit, OffsetFetch and TxnOffsetCommit.
+//! OffsetFetch, and what it shares with the commits.
 
+mod commits;
 mod completed;
 mod failed_reads;
 mod names;
@@ -8,173 +9,26 @@ mod requests;
 use super::{
     batches::concurrently,
     describe::is_unknown,
-    lane::{Committed, LaneError, OffsetRequest},
+    lane::{LaneError, OffsetRequest},
     service::{Caller, NodeGroups},
 };
 use crate::{codec::messages::*, error_codes::*};
-use baton_coordinator::{
-    command::Command,
-    types::ids::{MemberId, Partition},
-};
-use baton_node::Deferrable;
+use baton_coordinator::command::Command;
 pub use completed::Completed;
 use failed_reads::{failed_topics, mark_unstable};
 use futures_util::StreamExt;
 use names::Names;
+use requests::Fetch;
 pub use requests::{COMMIT_VERSION, Commit, READ_VERSION};
-use requests::{Fetch, Refused, TxnCommit, refused};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Instant,
-};
+use std::collections::BTreeSet;
 
-/// The first versions in which topics have ids instead of names.
+/// The first version in which topics have ids instead of names.
 const OFFSETS_BY_ID: i16 = 10;
-const TXN_OFFSETS_BY_ID: i16 = 6;
 
 /// The offsets that a read has found, or the error code of the group.
 type Fetched = Result<Vec<OffsetFetchResponseTopic>, i16>;
 
-/// The result of a commit for each partition.
-#[derive(Default)]
-struct Results {
-    refused: Refused,
-    stored: Arc<BTreeMap<Partition, i16>>,
-    /// For all other partitions.
-    other: i16,
-}
-impl Results {
-    /// `topic` is empty if the client has sent an unknown id.
-    fn code(&self, topic: &str, partition: i32, has_ids: bool) -> i16 {
-        if topic.is_empty() {
-            return if has_ids { UNKNOWN_TOPIC_ID } else { UNKNOWN_TOPIC_OR_PARTITION };
-        }
-        let p = Partition::new(topic, partition);
-        self.refused.get(&p).or(self.stored.get(&p)).copied().unwrap_or(self.other)
-    }
-    fn failed(code: i16) -> Self {
-        Self { other: code, ..Default::default() }
-    }
-}
-
 impl NodeGroups {
-    pub(super) async fn offset_commit(
-        &self,
-        caller: &Caller,
-        mut request: OffsetCommitRequest,
-    ) -> OffsetCommitResponse {
-        caller.heartbeats.note_commit(Instant::now());
-        request.topics.retain(|t| !t.partitions.is_empty());
-        let has_ids = caller.version >= OFFSETS_BY_ID;
-        if has_ids {
-            let names = self.names_of(request.topics.iter().map(|t| t.topic_id)).await;
-            request.topics.iter_mut().for_each(|t| t.name = names.name(t.topic_id));
-        }
-        let sender = caller.sender(&request.member_id, &request.group_instance_id);
-        let mut commit = Commit { version: caller.version, sender, request: request.clone() };
-        commit.request.topics.retain(|t| caller.topic_error(t.topic_id, &t.name).is_none());
-        let result = async {
-            caller.check(&request.group_id)?;
-            self.renew_if_heartbeats_wait(caller, &request.group_id, &commit.sender.member);
-            let offsets = request.topics.iter().map(|t| t.partitions.len()).sum();
-            self.admit(caller, &request.group_id, Deferrable::Commit { offsets }).await?;
-            self.lanes.of(&request.group_id).commit(commit).await
-        };
-        let results = match result.await {
-            Err(e) => Results::failed(e.code()),
-            Ok(Committed { accepted, stored }) => {
-                let other = COORDINATOR_LOAD_IN_PROGRESS;
-                Results { refused: refused(accepted.as_ref()), stored, other }
-            }
-        };
-        let topics = request.topics.into_iter().map(|t| OffsetCommitResponseTopic {
-            partitions: t
-                .partitions
-                .iter()
-                .map(|p| OffsetCommitResponsePartition {
-                    partition_index: p.partition_index,
-                    error_code: caller
-                        .topic_error(t.topic_id, &t.name)
-                        .unwrap_or_else(|| results.code(&t.name, p.partition_index, has_ids)),
-                })
-                .collect(),
-            name: t.name,
-            topic_id: t.topic_id,
-        });
-        OffsetCommitResponse { topics: topics.collect(), ..Default::default() }
-    }
-
-    /// A heartbeat can wait behind slow commits until its client gives up and reconnects, and then
-    /// behind their retries (`safety.md` 37).
-    fn renew_if_heartbeats_wait(&self, caller: &Caller, group: &str, member: &MemberId) {
-        if caller.heartbeats.is_renewal_due() {
-            self.node.heartbeat_delayed(group.into(), member.clone());
-            caller.heartbeats.note_renewal(group, member);
-        }
-    }
-
-    pub(super) async fn txn_offset_commit(
-        &self,
-        caller: &Caller,
-        mut request: TxnOffsetCommitRequest,
-    ) -> TxnOffsetCommitResponse {
-        caller.heartbeats.note_transaction();
-        request.topics.retain(|t| !t.partitions.is_empty());
-        let has_ids = caller.version >= TXN_OFFSETS_BY_ID;
-        if has_ids {
-            let names = self.names_of(request.topics.iter().map(|t| t.topic_id)).await;
-            request.topics.iter_mut().for_each(|t| t.name = names.name(t.topic_id));
-        }
-        // Older clients do not expect these errors (KIP-1319).
-        let code = |code: i16| match code {
-            _ if has_ids => code,
-            c if c == GROUP_ID_NOT_FOUND || c == STALE_MEMBER_EPOCH => ILLEGAL_GENERATION,
-            code => code,
-        };
-        let sender = caller.sender(&request.member_id, &request.group_instance_id);
-        let mut commit = TxnCommit { version: caller.version, sender, request: request.clone() };
-        commit.request.topics.retain(|t| caller.topic_error(t.topic_id, &t.name).is_none());
-        let result = async {
-            caller.check(&request.transactional_id)?;
-            caller.check(&request.group_id)?;
-            let offsets = request.topics.iter().map(|t| t.partitions.len()).sum();
-            self.admit(caller, &request.group_id, Deferrable::Commit { offsets }).await?;
-            self.lanes.of(&request.group_id).commit_in_transaction(&commit).await
-        };
-        let results = match result.await {
-            Err(e) => Results::failed(code(e.code())),
-            Ok((accepted, response)) => {
-                let topics = response.iter().flat_map(|r| &r.topics);
-                let stored = topics.flat_map(|t| {
-                    let partitions = t.partitions.iter();
-                    partitions.map(|p| (Partition::new(&*t.name, p.partition_index), p.error_code))
-                });
-                let mut refused = refused(accepted.as_ref());
-                refused.values_mut().for_each(|c| *c = code(*c));
-                // One refused partition keeps the others from being sent.
-                let other = refused.values().next().copied();
-                let other = other.unwrap_or(COORDINATOR_LOAD_IN_PROGRESS);
-                Results { refused, stored: Arc::new(stored.collect()), other }
-            }
-        };
-        let topics = request.topics.into_iter().map(|t| TxnOffsetCommitResponseTopic {
-            partitions: t
-                .partitions
-                .iter()
-                .map(|p| TxnOffsetCommitResponsePartition {
-                    partition_index: p.partition_index,
-                    error_code: caller
-                        .topic_error(t.topic_id, &t.name)
-                        .unwrap_or_else(|| results.code(&t.name, p.partition_index, has_ids)),
-                })
-                .collect(),
-            name: t.name,
-            topic_id: t.topic_id,
-        });
-        TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }
-    }
-
     pub(super) async fn offset_fetch(
         &self,
         caller: &Caller,
@@ -251,7 +105,8 @@ impl NodeGroups {
         let (is_member, request) = (fetch.member.is_some(), fetch.request.clone());
         let result = async {
             caller.check(&group)?;
-            self.admit(caller, &group, Deferrable::Read).await?;
+            // The read waits for Kafka, so it keeps no permit.
+            self.admit_read(&group).await?;
             match self.lanes.read(&group, fetch).await {
                 // Only the upstream has the group, if anyone has. There is no member to check.
                 Err(e) if e.code() == GROUP_ID_NOT_FOUND => {

@@ -1,7 +1,8 @@
 //! Answers group requests through a node of Baton.
 
 use super::{
-    Denied, GroupFuture, GroupRequest, GroupService, ListFuture, SizeFuture, TopicsFuture,
+    CommitsFuture, Denied, GroupFuture, GroupRequest, GroupService, ListFuture, SizeFuture,
+    TopicsFuture,
     admin::listed,
     lane::{LaneError, stays_upstream},
     lanes::Lanes,
@@ -21,7 +22,7 @@ use baton_coordinator::{
     command::{Command, GroupError, Request, Response},
     types::{ids::GroupId, names::NAME_MAX},
 };
-use baton_node::{Deferrable, Node, ReadBudget, RequestError, TURN_WAIT};
+use baton_node::{Line, Node, Permit, ReadBudget, RequestError, Work};
 use std::{
     ops::RangeInclusive,
     sync::Arc,
@@ -64,6 +65,20 @@ pub(super) struct Caller {
 }
 
 impl Caller {
+    /// Takes the denied rights out of the request.
+    pub fn of(request: &mut GroupRequest) -> Caller {
+        Caller {
+            version: request.header.version,
+            client_id: shortened(request.header.client_id.as_deref().unwrap_or_default()),
+            host: format!("/{}", request.client_host),
+            is_at_broker: request.broker.is_some(),
+            denied: std::mem::take(&mut request.denied),
+            principal: request.principal.as_deref().map(PrincipalTag::new),
+            expected_joins: None,
+            heartbeats: request.heartbeats.clone(),
+        }
+    }
+
     /// Fails if the client may not use this group or transactional id.
     pub fn check(&self, name: &str) -> Result<(), LaneError> {
         match self.denied.names.get(name) {
@@ -106,21 +121,9 @@ impl NodeGroups {
         self.names.get(self.node.metadata())
     }
 
-    /// Waits until the node has CPU time for a commit or a read.
-    ///
-    /// A heartbeat waits behind the earlier requests of its connection, and a client that commits
-    /// asynchronously can send thousands. So on a strained node, only the last of them waits.
-    pub(super) async fn admit(
-        &self,
-        caller: &Caller,
-        group: &str,
-        work: Deferrable,
-    ) -> Result<(), LaneError> {
-        let pacer = self.node.pacer();
-        let is_hurried = caller.heartbeats.has_backlog() && pacer.is_strained();
-        let patience = if is_hurried { Duration::ZERO } else { TURN_WAIT };
-        let turn = pacer.admit(work, &group.into(), patience).await;
-        turn.map_err(|_| LaneError::Overloaded)
+    /// Waits for the turn of a read.
+    pub(super) async fn admit_read(&self, group: &str) -> Result<Permit, RequestError> {
+        self.node.admit(Work::Read, Line::Group(group.into())).await
     }
 
     /// Sends a command to the leader of the group.
@@ -144,7 +147,8 @@ impl NodeGroups {
         self.node.request(request(group.into(), command), REBALANCE_TIMEOUT).await
     }
 
-    pub(super) async fn answer(&self, request: GroupRequest) -> Result<Vec<u8>, DecodeError> {
+    pub(super) async fn answer(&self, mut request: GroupRequest) -> Result<Vec<u8>, DecodeError> {
+        let caller = Caller::of(&mut request);
         let GroupRequest { header, body, broker, upstream_groups, .. } = request;
         let version = header.version;
         // These would be answered from this node's metadata, which may be outvoted (`safety.md` 26).
@@ -154,16 +158,6 @@ impl NodeGroups {
         ) {
             self.node.served_metadata().map_err(|_| DecodeError::Unanswered)?;
         }
-        let caller = Caller {
-            version,
-            client_id: shortened(&header.client_id.unwrap_or_default()),
-            host: format!("/{}", request.client_host),
-            is_at_broker: broker.is_some(),
-            denied: request.denied,
-            principal: request.principal.as_deref().map(PrincipalTag::new),
-            expected_joins: None,
-            heartbeats: request.heartbeats,
-        };
         macro_rules! answer {
             ($handler:ident) => {{
                 let response = self.$handler(&caller, Message::decode(&body, version)?).await;
@@ -185,7 +179,10 @@ impl NodeGroups {
                 encode(&self.list_groups(broker, upstream_groups, request).await, version)
             }
             api::DELETE_GROUPS => answer!(delete_groups),
-            api::OFFSET_COMMIT => answer!(offset_commit),
+            api::OFFSET_COMMIT => {
+                let commit = (caller, Message::decode(&body, version)?);
+                encode(&self.offset_commits(vec![commit]).await[0], version)
+            }
             api::OFFSET_FETCH => answer!(offset_fetch),
             api::TXN_OFFSET_COMMIT => answer!(txn_offset_commit),
             api::OFFSET_DELETE => answer!(offset_delete),
@@ -256,6 +253,20 @@ impl GroupService for NodeGroups {
             Some(_) => Box::pin(self.answer_at_broker(request)),
             None => Box::pin(self.answer(request)),
         }
+    }
+
+    fn respond_to_commits(&self, requests: Vec<GroupRequest>) -> CommitsFuture<'_> {
+        Box::pin(async move {
+            let decode = |mut request: GroupRequest| {
+                let caller = Caller::of(&mut request);
+                let commit = Message::decode(&request.body, caller.version)?;
+                Ok((caller.version, (caller, commit)))
+            };
+            let (versions, commits): (Vec<i16>, Vec<_>) =
+                requests.into_iter().map(decode).collect::<Result<_, DecodeError>>()?;
+            let responses = self.offset_commits(commits).await;
+            Ok(responses.iter().zip(versions).map(|(r, version)| encode(r, version)).collect())
+        })
     }
 
     fn read_budget(&self) -> Option<&ReadBudget> {

@@ -143,8 +143,7 @@ impl NodeGroups {
     }
 
     async fn streams_view(&self, group: &str) -> Result<StreamsGroupView, Refused> {
-        let turn = self.node.admit_read(Some(group.into())).await;
-        turn.map_err(|e| (error_code(&e), e.to_string()))?;
+        let _permit = self.admit_read(group).await.map_err(|e| (error_code(&e), e.to_string()))?;
         match self.request(group, Command::DescribeStreams).await {
             Ok(Response::StreamsGroup(view)) => Ok(*view),
             Ok(_) => Err((UNEXPECTED, "unexpected response: report this as a bug".into())),

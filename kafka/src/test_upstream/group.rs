@@ -33,6 +33,8 @@ pub struct FakeGroup {
     pub delays_fetches: bool,
     /// The error codes of the group and of each partition in offset fetches.
     pub fetch_errors: (i16, i16),
+    /// All offsets that it has stored, in order.
+    pub stored: Vec<i64>,
     /// How many commits it has received.
     pub commits: u32,
     /// Refuses commits with more partitions, as Kafka refuses an oversized record batch.
@@ -110,6 +112,7 @@ impl FakeGroup {
             for p in &t.partitions {
                 if error_code == NONE {
                     self.offsets.insert(p.partition_index, p.committed_offset);
+                    self.stored.push(p.committed_offset);
                 }
                 let partition_index = p.partition_index;
                 topic

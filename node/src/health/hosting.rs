@@ -31,7 +31,8 @@ impl Inner {
         let size = |group: RaftGroup| {
             let shard = &self.shards[usize::from(group.shard())];
             let state_bytes = shard.bytes.load(Relaxed);
-            let disk_bytes = DISK_FACTOR * (state_bytes + shard.history_bytes.load(Relaxed));
+            let other_bytes = shard.removed_bytes.load(Relaxed) + shard.history_bytes.load(Relaxed);
+            let disk_bytes = DISK_FACTOR * (state_bytes + other_bytes);
             (group, ShardSize { state_bytes, disk_bytes })
         };
         let (used_bytes, total_bytes) = (self.budget.used(), self.config.state_budget);

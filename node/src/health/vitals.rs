@@ -76,7 +76,7 @@ impl Inner {
             stopped,
             failed_write: work.failed_write(now),
             is_new: work.is_new(now),
-            is_shedding: self.pacer.is_shedding(),
+            is_shedding: self.admission.is_shedding(),
             is_starved: lock(&self.pauses).is_starved(now),
             upstream_link: work.upstream.as_mut().map(|history| history.link(Instant::now())),
         })

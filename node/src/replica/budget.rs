@@ -35,7 +35,7 @@ impl NodeBudget {
         Arc::new(Self { limit, meta, shards, metadata_bytes, peer_shortfall })
     }
 
-    /// The estimated size of the state on this node.
+    /// The estimated size of the state on this node, without removed keys.
     pub fn used(&self) -> u64 {
         let shards = self.shards.iter().map(|shard| shard.bytes.load(Relaxed));
         self.used_by_metadata() + shards.sum::<u64>()
@@ -75,6 +75,7 @@ impl SharedShard {
     /// Shows the size of the locked shard to the other shards.
     pub fn publish_bytes(&self, shard: &Shard) {
         self.bytes.store(shard.state_bytes(), Relaxed);
+        self.removed_bytes.store(shard.removed_bytes(), Relaxed);
         self.groups.store(shard.state().groups.len() as u64, Relaxed);
     }
 }

@@ -13,9 +13,9 @@ mod proposals;
 mod reconnection;
 
 use crate::{
+    admission::Admission,
     clock::Clock,
     config::NodeConfig,
-    pacer::Pacer,
     replica::{
         budget::NodeBudget,
         queue::{Outcome, QUEUE_CAPACITY, ShardMessage, ShardRequest},
@@ -95,7 +95,7 @@ pub struct ShardDriver {
     cluster_exists: bool,
     group: GroupHandle,
     clock: Clock,
-    pacer: Pacer,
+    admission: Admission,
     rounds: Arc<Rounds>,
     /// The round that waits for the end of this step.
     round: Option<u64>,
@@ -151,7 +151,7 @@ impl ShardDriver {
         meta: Arc<SharedMetadata>,
         budget: Arc<NodeBudget>,
         group: GroupHandle,
-        pacer: Pacer,
+        admission: Admission,
         rounds: Arc<Rounds>,
     ) -> ShardDriver {
         let requests = shared.queue.open();
@@ -166,7 +166,7 @@ impl ShardDriver {
             cluster_exists: false,
             group,
             clock: config.clock.clone(),
-            pacer,
+            admission,
             rounds,
             round: None,
             requests,

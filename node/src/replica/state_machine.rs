@@ -15,10 +15,10 @@ use crate::{
     replica::{
         changes::RecentChanges,
         checksums::Checksums,
-        client_load::ClientLoad,
         history::{History, Sizes},
         latency::ShardLatency,
         queue::ShardQueue,
+        retries::Retries,
         step_time::LongestStep,
     },
 };
@@ -66,9 +66,11 @@ pub struct SharedShard {
     pub lease: Mutex<Option<LeaseCheck>>,
     pub latency: ShardLatency,
     pub longest_step: LongestStep,
-    pub client_load: Arc<ClientLoad>,
+    pub retries: Arc<Retries>,
     /// The estimated size of the state, for readers without the lock.
     pub bytes: AtomicU64,
+    /// The same for the removed keys, which are not part of that.
+    pub removed_bytes: AtomicU64,
     /// The size of the history about a second ago, for readers that must not wait for its lock.
     pub history_bytes: AtomicU64,
     /// The number of groups, for readers without the lock.
@@ -94,7 +96,7 @@ impl SharedShard {
     pub fn new(id: u16, limits: Limits) -> Arc<Self> {
         Arc::new(Self {
             id,
-            client_load: Arc::new(ClientLoad::new(limits.joins_max)),
+            retries: Arc::default(),
             shard: Mutex::new(Shard::new(id, limits)),
             history: Mutex::default(),
             changes: Mutex::default(),
@@ -108,6 +110,7 @@ impl SharedShard {
             latency: ShardLatency::default(),
             longest_step: LongestStep::default(),
             bytes: AtomicU64::new(0),
+            removed_bytes: AtomicU64::new(0),
             history_bytes: AtomicU64::new(0),
             groups: AtomicU64::new(0),
             job_turns: Default::default(),

@@ -1,107 +1,107 @@
-//! Which requests wait for a turn, and for how long.
+//! Where requests wait for their turns.
 //!
-//! Joins, members' commits and reads can wait. Heartbeats of current members, leaves and
-//! administrative changes never do.
+//! A request waits on the node that receives it, and again on the leader to which it is forwarded.
+//! Otherwise a flood could reach an overloaded leader through its idle followers.
 
 use crate::{
+    admission::{Admission, Line, Overloaded, Permit, Repetitions, Work},
     errors::RequestError,
-    pacer::{Deferrable, JOIN_WAIT, Overloaded, Pacer, STATUS_WAIT, TURN_WAIT},
+    locks::lock,
     raft_group::RaftGroup,
-    replica::client_load::WaitingClient,
+    replica::queue::ShardMessage,
     state::inner::{Inner, Node},
 };
 use baton_coordinator::{
-    command::{Command, KeysCommand, Request},
-    types::ids::GroupId,
+    command::{Command, GroupError, KeysCommand, Request},
+    shard::shard_of,
+    types::ids::{GroupId, MemberId, Millis},
 };
 use baton_raft::BoxFuture;
 use std::time::Duration;
-use tokio::time::Instant;
 
-/// Reads are left out: many never reach a shard, so the client ports admit them.
-fn deferrable_write(command: &Command) -> Option<Deferrable> {
-    match command {
-        Command::Commit(commit) | Command::Keys(KeysCommand::Commit { commit, .. }) => {
-            commit.member.as_ref().map(|_| Deferrable::Commit { offsets: commit.offsets.len() })
-        }
-        _ => command.is_joining_heartbeat().then_some(Deferrable::Join),
-    }
+/// The line of all heartbeats whose senders are no members.
+const STRANGERS: Line = Line::Named("strangers");
+
+/// Most of a request's budget is left for the work itself. A join's work is its wait for others.
+fn patience(work: Work, request: &Request) -> Duration {
+    let Some(budget) = request.budget_ms.map(Duration::from_millis) else { return work.patience() };
+    work.patience().min(if work == Work::Join { budget * 3 / 4 } else { budget / 3 })
 }
 
-/// Most of a request's budget is left for the work itself.
-fn patience(request: &Request) -> Duration {
-    request.budget_ms.map_or(TURN_WAIT, |ms| TURN_WAIT.min(Duration::from_millis(ms) / 3))
-}
-
-/// How long a request waits for the pacer.
-fn turn_patience(work: Deferrable, request: &Request) -> Duration {
-    let budget = request.budget_ms.map(Duration::from_millis);
-    match work {
-        Deferrable::Join => budget.map_or(JOIN_WAIT, |budget| JOIN_WAIT.min(budget * 3 / 4)),
-        _ => patience(request),
-    }
+/// Whether a heartbeat with this error has renewed no lease, and never will.
+pub fn is_from_stranger(error: &GroupError) -> bool {
+    matches!(
+        error,
+        GroupError::UnknownGroup { .. }
+            | GroupError::UnknownMember { .. }
+            | GroupError::FencedIncarnation
+            | GroupError::FencedRemoved { .. }
+    )
 }
 
 impl Inner {
-    /// Waits until this node has CPU time for a client's request, and the shard has room for it.
-    /// `is_long_poll`: the response to a Kafka member may wait.
-    pub async fn admit(
-        &self,
-        shard: u16,
-        request: &Request,
-        is_long_poll: bool,
-    ) -> Result<WaitingClient<'_>, RequestError> {
-        let load = self.client_load(shard);
-        let is_long_poll = is_long_poll || request.command.wait_ms() > 0;
-        let mut client = load.count(is_long_poll);
-        let Some(work) = deferrable_write(&request.command) else { return Ok(client) };
-        let refuse = |retry_after_ms| self.overloaded(shard, Overloaded { retry_after_ms });
-        let room_until = Instant::now() + patience(request);
-        // A join has no time to wait on two nodes, and its cost is the leader's.
-        let is_forwarded_join = work == Deferrable::Join
-            && self.leader(RaftGroup::of(shard)).is_some_and(|leader| leader != self.config.node);
-        if !is_forwarded_join {
-            let turn = self.pacer.admit(work, &request.group, turn_patience(work, request)).await;
-            turn.map_err(|refusal| refuse(refusal.retry_after_ms))?;
-        }
-        if !client.take_room(work, room_until).await {
-            self.pacer.note_shed(work);
-            return Err(refuse(load.ask_to_return(&request.command)));
-        }
-        Ok(client)
+    /// The work of a request that a peer has forwarded. None: it begins at once.
+    pub fn work_of(&self, request: &Request) -> Option<Work> {
+        Work::of(&request.command).or_else(|| {
+            let fingerprint = Repetitions::fingerprint(request)?;
+            lock(&self.repetitions).is_excess(fingerprint, self.now()).then_some(Work::Repetition)
+        })
     }
 
-    /// Waits until this node has CPU time for a request that a peer forwards for its client.
-    /// Otherwise a flood could reach an overloaded leader through its idle followers.
-    pub async fn admit_forwarded(&self, request: &mut Request) -> Result<(), Overloaded> {
-        let read = request.command.is_read().then_some(Deferrable::Read);
-        let Some(work) = deferrable_write(&request.command).or(read) else { return Ok(()) };
-        let began = self.now();
-        self.pacer.admit(work, &request.group, turn_patience(work, request)).await?;
-        let waited_ms = self.now().saturating_sub(began);
+    /// The same for a request of this node's own client.
+    pub fn work_of_client(&self, shard: u16, request: &Request) -> Option<Work> {
+        self.work_of(request).filter(|work| match work {
+            // Many reads never reach a shard, so the client ports admit them.
+            Work::Read => false,
+            // A join has no time to wait on two nodes, and its cost is the leader's.
+            Work::Join => self.leader(RaftGroup::of(shard)).is_none_or(|l| l == self.config.node),
+            _ => true,
+        })
+    }
+
+    /// Waits for a request's turn, and takes that time from its budget. A long poll gets no permit.
+    pub async fn admit(&self, work: Work, request: &mut Request) -> Result<Permit, Overloaded> {
+        let (began, line) = (self.now(), Line::Group(request.group.clone()));
+        let permit = self.admission.admit(work, &line, patience(work, request)).await?;
+        let waited_ms: Millis = self.now().saturating_sub(began);
         request.budget_ms = request.budget_ms.map(|ms| ms.saturating_sub(waited_ms));
-        Ok(())
+        Ok(if request.command.wait_ms() > 0 { Permit::default() } else { permit })
+    }
+
+    /// Delays the refusal of a heartbeat from an unknown member or incarnation. The heartbeat itself
+    /// does not wait, because only its decision tells a stranger from a member.
+    pub async fn slow_down_stranger(&self) {
+        let work = Work::Repetition;
+        // A repetition is never refused.
+        let _ = self.admission.admit(work, &STRANGERS, work.patience()).await;
     }
 
     /// Whether to blame load if a leader cannot complete a worker's request. Its lease has probably
     /// lapsed for a moment, and all its workers would otherwise reconnect at once. If the leader is
     /// cut off instead, their next requests are not executed, and that moves them on.
     pub fn is_caused_by_load(&self, command: &Command) -> bool {
-        let is_from_worker = matches!(
-            command,
-            Command::Heartbeat(_) | Command::Commit(_) | Command::Keys(KeysCommand::Commit { .. })
-        );
-        is_from_worker && (self.pacer.is_strained() || self.pacer.is_shedding())
+        let is_from_worker = command.kafka_heartbeat_epoch().is_some()
+            || matches!(
+                command,
+                Command::Heartbeat(_)
+                    | Command::Commit(_)
+                    | Command::Keys(KeysCommand::Commit { .. })
+            );
+        is_from_worker && self.admission.is_overloaded()
     }
 
     pub fn blame_load(&self, shard: u16, command: &Command, reason: String) -> RequestError {
         let leader_http = self.leader_to_move_to(RaftGroup::of(shard));
-        let retry_after_ms = self.client_load(shard).ask_to_return(command);
+        let retry_after_ms = self.retries(shard).ask_to_return(command);
         RequestError::Overloaded { reason, leader_http, retry_after_ms }
     }
 
-    pub fn overloaded(&self, shard: u16, refusal: Overloaded) -> RequestError {
-        refused(refusal, self.leader_to_move_to(RaftGroup::of(shard)))
+    pub fn overloaded(&self, group: Option<RaftGroup>, refusal: Overloaded) -> RequestError {
+        RequestError::Overloaded {
+            reason: "the node is shedding load".into(),
+            leader_http: group.and_then(|group| self.leader_to_move_to(group)),
+            retry_after_ms: refusal.retry_after_ms,
+        }
     }
 
     /// The address of the leader, unless it sheds load. Its followers then keep their clients, who
@@ -115,32 +115,46 @@ impl Inner {
     }
 }
 
-fn refused(refusal: Overloaded, leader_http: Option<String>) -> RequestError {
-    let reason = "the node is shedding load".into();
-    RequestError::Overloaded { reason, leader_http, retry_after_ms: refusal.retry_after_ms }
-}
-
 impl Node {
-    /// Paces the deferrable work of all client ports.
-    pub fn pacer(&self) -> &Pacer {
-        &self.0.pacer
+    /// Admits the work of all client ports.
+    pub fn admission(&self) -> &Admission {
+        &self.0.admission
     }
 
-    /// Waits for the turn of a read. Reads that concern no single group take turns as one group.
-    pub fn admit_read(&self, group: Option<GroupId>) -> BoxFuture<'_, Result<(), RequestError>> {
+    /// Waits for the turn of work that [`request`](Node::request) does not admit.
+    pub fn admit(&self, work: Work, line: Line) -> BoxFuture<'_, Result<Permit, RequestError>> {
         Box::pin(async move {
-            let line = group.clone().unwrap_or_else(|| "".into());
-            let turn = self.0.pacer.admit(Deferrable::Read, &line, TURN_WAIT).await;
-            turn.map_err(|refusal| {
-                let raft_group = group.map(|group| self.0.raft_group_of(&group));
-                refused(refusal, raft_group.and_then(|group| self.0.leader_to_move_to(group)))
+            let turn = self.0.admission.admit(work, &line, work.patience()).await;
+            turn.map_err(|refusal| match &line {
+                Line::Group(group) => self.0.overloaded(Some(self.0.raft_group_of(group)), refusal),
+                Line::Named(_) => self.0.overloaded(None, refusal),
             })
         })
     }
 
-    /// Waits for the turn of an operator's read, such as a scrape. Each path has its own line.
-    pub async fn admit_status(&self, path: &str) -> Result<(), RequestError> {
-        let turn = self.0.pacer.admit(Deferrable::Status, &path.into(), STATUS_WAIT).await;
-        turn.map_err(|refusal| refused(refusal, None))
+    /// Waits for the turn of a Kafka member's work that is never refused. The member's heartbeats
+    /// wait behind it, so its session is renewed meanwhile, at this interval (`safety.md` 37).
+    pub async fn admit_member(
+        &self,
+        work: Work,
+        (group, member): (&GroupId, &MemberId),
+        patience: Duration,
+        renewal_interval: Duration,
+    ) {
+        let queue = &self.0.shards[usize::from(shard_of(group, self.0.config.shards))].queue;
+        let renew = async {
+            loop {
+                let (group, member, heard_at) = (group.clone(), member.clone(), self.0.now());
+                queue
+                    .send_when_free(ShardMessage::HeartbeatDelayed { group, member, heard_at })
+                    .await;
+                tokio::time::sleep(renewal_interval).await;
+            }
+        };
+        let line = Line::Group(group.clone());
+        tokio::select! { biased;
+            _ = self.0.admission.admit(work, &line, patience) => {}
+            () = renew => {}
+        }
     }
 }

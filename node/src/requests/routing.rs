@@ -3,14 +3,14 @@
 //! A request is sent once. It is retried only if it was certainly not executed (`safety.md` 5).
 
 use crate::{
+    admission::Overloaded,
     client_socket::{DISCONNECTED, has_disconnected},
     errors::{MetaRequestError, RequestError},
     messages::peer::{PeerRequest, PeerResponse},
-    pacer::Overloaded,
     raft_group::{META, RaftGroup},
     replica::{
-        client_load::{self, meta_retry_after_ms},
         queue::Outcome,
+        retries::{self, meta_retry_after_ms},
     },
     requests::{
         forward::{self, PeerCallError},
@@ -44,9 +44,10 @@ impl Inner {
         deadline: Duration,
         long_poll: Option<LongPoll>,
     ) -> Result<Response, RequestError> {
-        let load = self.client_load(shard);
+        let retries = self.retries(shard);
         let (raft_group, start) = (RaftGroup::of(shard), self.now());
-        let _waiting = self.admit(shard, &request, long_poll.is_some()).await?;
+        let is_long_poll = long_poll.is_some() || request.command.wait_ms() > 0;
+        let _waiting = (!is_long_poll).then(|| retries.count());
         let end = start + deadline.as_millis() as Millis;
         let budget_end = request.budget_ms.map_or(end, |ms| end.min(start.saturating_add(ms)));
         let mut retry_until = end.min(start + RETRY_MS);
@@ -67,7 +68,7 @@ impl Inner {
                 }
                 Some(n) => {
                     let asked = self.ask_leader(n, shard, request.clone(), wait, long_poll.clone());
-                    asked.await.map_err(|refusal| self.overloaded(shard, refusal))?
+                    asked.await.map_err(|refusal| self.overloaded(Some(raft_group), refusal))?
                 }
                 None => (Outcome::NotExecuted(format!("shard {shard} has no known leader")), true),
             };
@@ -99,7 +100,7 @@ impl Inner {
             return Err(RequestError::Unavailable {
                 reason,
                 leader_http: self.leader_to_retry(raft_group, leader.filter(|_| !answered)),
-                retry_after_ms: load.ask_to_return(&request.command),
+                retry_after_ms: retries.ask_to_return(&request.command),
             });
         }
     }
@@ -116,9 +117,8 @@ impl Inner {
                 None => std::future::pending().await,
             }
         };
-        let load = self.client_load(shard);
         tokio::select! { biased;
-            () = load.pause(command) => {}
+            () = self.retries(shard).pause(command) => {}
             () = changed => {}
         }
     }
@@ -191,7 +191,7 @@ impl Inner {
                 Ok(PeerResponse::NotExecuted(_)) | Err(PeerCallError::NotExecuted(_))
                     if self.now() < retry_until =>
                 {
-                    client_load::meta_pause().await;
+                    retries::meta_pause().await;
                     continue;
                 }
                 Ok(PeerResponse::NotExecuted(reason) | PeerResponse::OutcomeUnknown(reason))

@@ -1,17 +1,17 @@
 //! The state that the parts of a node share.
 
 use crate::{
+    admission::{Admission, Repetitions},
     config::NodeConfig,
     locks::lock,
     messages::status::{ClusterProblem, NodeProfile, ProblemSource},
-    pacer::Pacer,
     raft_group::{META, RaftGroup},
     read_budget::ReadBudget,
     replica::{
         budget::NodeBudget,
         checksums::{Checksums, Standing},
-        client_load::ClientLoad,
         driver::ShardDriver,
+        retries::Retries,
         rounds::Rounds,
         state_machine::{SharedMetadata, SharedShard},
     },
@@ -106,7 +106,8 @@ pub struct Inner {
     /// See [`Node::set_problems`](crate::Node::set_problems).
     pub problems: Mutex<BTreeMap<ProblemSource, Vec<ClusterProblem>>>,
     pub profile: Mutex<NodeProfile>,
-    pub pacer: Pacer,
+    pub admission: Admission,
+    pub repetitions: Mutex<Repetitions>,
     pub rounds: Arc<Rounds>,
     pub lag: LagCache,
     pub served_routes: ServedRoutes,
@@ -152,7 +153,8 @@ impl Inner {
             gateway: OnceLock::new(),
             problems: Mutex::default(),
             profile: Mutex::default(),
-            pacer: Pacer::default(),
+            admission: Admission::new(config.shards, &config.limits),
+            repetitions: Mutex::default(),
             lag: LagCache::default(),
             served_routes: ServedRoutes::default(),
             watched_polls: AtomicU64::new(0),
@@ -247,8 +249,8 @@ impl Inner {
         }
     }
 
-    pub fn client_load(&self, shard: u16) -> &Arc<ClientLoad> {
-        &self.shards[usize::from(shard)].client_load
+    pub fn retries(&self, shard: u16) -> &Arc<Retries> {
+        &self.shards[usize::from(shard)].retries
     }
 
     /// Never waits for a shard's lock.
@@ -293,7 +295,7 @@ impl Inner {
             self.meta.clone(),
             self.budget.clone(),
             group,
-            self.pacer.clone(),
+            self.admission.clone(),
             self.rounds.clone(),
         );
         self.spawn(driver.run());

@@ -30,6 +30,9 @@ pub struct Options {
     /// Maximum number of HTTP connections; a worker needs one or two [default: 20000]
     #[arg(long, value_name = "N", value_parser = settings::number(Unit::None, 10..=1_000_000))]
     pub http_max_connections: Option<u64>,
+    /// Listen address for /healthz and /readyz only, without TLS; it never waits behind clients
+    #[arg(long, value_name = "HOST:PORT", value_parser = config::address)]
+    pub probes: Option<String>,
     /// HTTP address that clients use, if it differs from --http
     #[arg(long, value_name = "HOST:PORT", value_parser = config::address)]
     pub advertise: Option<String>,

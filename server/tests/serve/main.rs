@@ -7,6 +7,7 @@ mod dev;
 mod files;
 mod forming;
 mod modes;
+mod overload;
 mod passwords;
 mod returning_keys;
 mod run;

@@ -183,7 +183,7 @@ const RAFT_LAYERS: Layers = &[
 
 const NODE_LAYERS: Layers = &[
     &["client_socket", "errors", "locks", "panics", "pool", "raft_group", "random", "voters"],
-    &["pacer", "read_budget", "wall_clock"],
+    &["admission", "read_budget", "wall_clock"],
     &["clock"],
     &["config"],
     &["replica"],
@@ -199,7 +199,7 @@ const NODE_LAYERS: Layers = &[
 ];
 
 const REPLICA_LAYERS: Layers = &[
-    &["changes", "checksums", "client_load", "history", "latency", "queue", "step_time"],
+    &["changes", "checksums", "history", "latency", "queue", "retries", "step_time"],
     &["state_machine"],
     &["budget", "rounds"],
     &["driver"],
@@ -207,7 +207,7 @@ const REPLICA_LAYERS: Layers = &[
 
 const CLUSTER_LAYERS: Layers = &[
     &["balance", "bootstrap", "history_budget", "identity", "moved_shards", "pings"],
-    &["leaders"],
+    &["leaders", "removed_keys"],
     &["drain", "replicas", "stall"],
     &["addresses", "membership"],
 ];
@@ -254,7 +254,7 @@ const API_LAYERS: Layers = &[
     &["extract", "group_request", "origin", "reader", "revocation"],
     &["handlers"],
     &["operations"],
-    &["access", "openapi", "requests"],
+    &["access", "admission", "openapi", "requests"],
     &["routes", "serve"],
 ];
 

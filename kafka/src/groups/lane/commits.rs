@@ -16,7 +16,7 @@ use crate::{
 use baton_coordinator::{command::Response, types::ids::Partition};
 use futures_util::future::join_all;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     future::pending,
     mem,
     sync::{
@@ -43,7 +43,8 @@ pub struct Committed {
 struct WaitingCommit {
     commit: Commit,
     reply: oneshot::Sender<Result<Committed, LaneError>>,
-    /// The client was told that it has failed, so it must not be sent.
+    /// The client was told that it has failed, so it must not be sent. Consecutive commits of a
+    /// connection share this.
     is_abandoned: Arc<AtomicBool>,
 }
 
@@ -56,7 +57,7 @@ impl WaitingCommit {
     }
 }
 
-/// The commits that wait for their turn. A connection has at most one that is still wanted.
+/// The commits that wait for their turn. Those of one connection are in order.
 #[derive(Default)]
 pub struct CommitQueue(Mutex<Queue>);
 
@@ -73,12 +74,12 @@ impl CommitQueue {
     }
 
     /// Returns whether the caller has to start the sender.
-    fn push(&self, commit: WaitingCommit) -> bool {
+    fn push(&self, commits: Vec<WaitingCommit>) -> bool {
         let mut queue = self.locked();
         while queue.waiting.front().is_some_and(|first| !first.is_wanted()) {
             queue.waiting.pop_front();
         }
-        queue.waiting.push_back(commit);
+        queue.waiting.extend(commits);
         !mem::replace(&mut queue.has_sender, true)
     }
 
@@ -144,6 +145,12 @@ fn merge(requests: impl Iterator<Item = OffsetCommitRequest>) -> Option<OffsetCo
     Some(OffsetCommitRequest { topics: topics.collect(), ..merged? })
 }
 
+/// Leaves only the first commit of each connection in the batch, and returns the others.
+fn take_later(batch: &mut Vec<WaitingCommit>) -> Vec<WaitingCommit> {
+    let mut connections = BTreeSet::new();
+    batch.extract_if(.., |commit| !connections.insert(Arc::as_ptr(&commit.is_abandoned))).collect()
+}
+
 fn codes(response: Option<OffsetCommitResponse>) -> Arc<BTreeMap<Partition, i16>> {
     let topics = response.iter().flat_map(|r| &r.topics);
     let codes = topics.flat_map(|t| {
@@ -153,11 +160,35 @@ fn codes(response: Option<OffsetCommitResponse>) -> Arc<BTreeMap<Partition, i16>
 }
 
 impl Lane {
-    /// Stores a commit. If it times out before it is sent, it is never sent.
-    pub async fn commit(self: &Arc<Self>, commit: Commit) -> Result<Committed, LaneError> {
-        let (reply, result) = oneshot::channel();
+    /// Stores consecutive commits of one connection, in order. A commit that times out before it is
+    /// sent is never sent, and neither is a later one.
+    pub async fn commit(
+        self: &Arc<Self>,
+        commits: Vec<Commit>,
+    ) -> Vec<Result<Committed, LaneError>> {
+        let (count, mut rest, mut results) = (commits.len(), commits.into_iter(), Vec::new());
+        while results.len() < count {
+            // The upstream checks each of its own members' commits, so these cannot be merged.
+            let together = if self.members.coordinator() == Coordinator::Baton { count } else { 1 };
+            if let Err(e) = self.commit_together(rest.by_ref().take(together), &mut results).await {
+                results.resize_with(count, || Err(e.clone()));
+            }
+        }
+        results
+    }
+
+    /// Adds each commit's result to `results`, until one times out.
+    async fn commit_together(
+        self: &Arc<Self>,
+        commits: impl Iterator<Item = Commit>,
+        results: &mut Vec<Result<Committed, LaneError>>,
+    ) -> Result<(), LaneError> {
         let is_abandoned = Arc::new(AtomicBool::new(false));
-        let waiting = WaitingCommit { commit, reply, is_abandoned: is_abandoned.clone() };
+        let wait = |commit| {
+            let (reply, result) = oneshot::channel();
+            (WaitingCommit { commit, reply, is_abandoned: is_abandoned.clone() }, result)
+        };
+        let (waiting, replies): (Vec<_>, Vec<_>) = commits.map(wait).unzip();
         let starts_sender = self.commits.push(waiting);
         let sending = async {
             if starts_sender {
@@ -165,12 +196,17 @@ impl Lane {
             }
             pending().await
         };
-        let result = tokio::select! { biased;
-            never = sending => never,
-            result = self.in_time(result) => result,
+        let receiving = async {
+            for reply in replies {
+                results.push(self.in_time(reply).await?.unwrap_or(Err(LaneError::NotLeader)));
+            }
+            Ok(())
         };
-        let result = result.inspect_err(|_| is_abandoned.store(true, SeqCst))?;
-        result.unwrap_or(Err(LaneError::NotLeader))
+        let received: Result<(), LaneError> = tokio::select! { biased;
+            never = sending => never,
+            received = receiving => received,
+        };
+        received.inspect_err(|_| is_abandoned.store(true, SeqCst))
     }
 
     /// Sends batches until no commit waits. Other requests get their turn between two batches.
@@ -200,6 +236,9 @@ impl Lane {
             };
             let reason = match attempt {
                 Ok(()) => continue,
+                Err(Attempt::Failed(LaneError::NotLeader)) if self.regains_lease(start).await => {
+                    continue;
+                }
                 Err(Attempt::Failed(error)) => return Err(error),
                 Err(Attempt::Retry(reason) | Attempt::Unknown(reason)) => reason,
             };
@@ -247,6 +286,10 @@ impl Lane {
         batch: &mut Vec<WaitingCommit>,
     ) -> Result<Vec<Option<Response>>, Attempt> {
         let decisions = join_all(batch.iter().map(|w| self.accept(w.commit.command()))).await;
+        // If a later commit were stored, the client's retry of this one would undo it.
+        if decisions.iter().any(|decision| matches!(decision, Err(LaneError::NotLeader))) {
+            return Err(Attempt::Failed(LaneError::NotLeader));
+        }
         let mut errors = decisions.iter().filter_map(|decision| decision.as_ref().err());
         if let Some(unknown) = errors.find(|error| is_unknown(error.code()))
             && self.is_for_upstream(unknown).await
@@ -268,12 +311,13 @@ impl Lane {
     }
 
     /// Passes each commit in the name of its member. The upstream coordinates the group and fences
-    /// them itself, so they go at the same time.
+    /// them itself, so those of different connections go at the same time.
     async fn pass_each(
         &self,
         state: &mut LaneState,
         batch: &mut Vec<WaitingCommit>,
     ) -> Result<(), Attempt> {
+        self.commits.put_back(take_later(batch));
         let address = self.coordinator(state).await.map_err(|e| Attempt::Retry(e.to_string()))?;
         let passed = batch.iter().map(|waiting| {
             let mut own = LaneState { coordinator: Some(address.clone()), ..LaneState::new() };

@@ -10,7 +10,7 @@ use std::{
     sync::atomic::Ordering::Relaxed,
     time::{Duration, Instant},
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The time limit while the upstream fails.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -18,7 +18,8 @@ pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const SLOW_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Lane {
-    /// Waits for an answer. The time in which the upstream delays the first lock does not count.
+    /// Waits for an answer. The time in which the upstream delays the first lock does not count, nor
+    /// does that in which this node is overloaded.
     pub async fn in_time<T>(&self, answer: impl Future<Output = T>) -> Result<T, LaneError> {
         let (mut answer, mut since, mut step) = (pin!(answer), Instant::now(), ANSWER_TIMEOUT);
         loop {
@@ -29,11 +30,26 @@ impl Lane {
                 self.is_stalled.store(true, Relaxed);
                 return Err(LaneError::Unavailable("the upstream did not respond in time".into()));
             }
-            if self.awaits_first_lock() {
+            if self.awaits_first_lock() || self.node.admission().is_overloaded() {
                 since = Instant::now();
             }
             step = RETRY_INTERVAL;
         }
+    }
+
+    /// Whether a request that got its turn at `start`, and has found no leader, may go on. The lease
+    /// of an overloaded leader lapses for moments, which its clients must not take for a move.
+    pub(super) async fn regains_lease(&self, start: Instant) -> bool {
+        while start.elapsed() < RETRY_TIMEOUT
+            && self.node.admission().is_overloaded()
+            && !self.node.is_led_elsewhere(&self.group)
+        {
+            sleep(RETRY_INTERVAL).await;
+            if self.node.leading_term(&self.group).await.is_some() {
+                return true;
+            }
+        }
+        false
     }
 
     /// A request that got its turn at `start` has to be retried.

@@ -65,11 +65,12 @@ impl NodeGroups {
         };
         let (arrived, heartbeats) = (Instant::now(), &caller.heartbeats);
         let id = GroupId::from(group);
-        match epoch {
-            0 => self.lanes.lock_for_join(group, &command).await?,
+        // Nothing may wait between the check of the order and the shard's queue.
+        let permit = match epoch {
+            0 => Some(self.lanes.prepare_join(group, &command).await?),
             1.. if self.node.is_led_elsewhere(&id) => return Err(LaneError::NotLeader),
-            _ => {}
-        }
+            _ => None,
+        };
         if reports || epoch < 0 {
             self.check_order(caller, group, member, epoch)?;
         }
@@ -83,6 +84,7 @@ impl NodeGroups {
         let skips_epochs = may_long_poll && heartbeats.habit() == Habit::GivesUp;
         let mut result = match command {
             Command::ConsumerGroupHeartbeat(h) if skips_epochs => {
+                drop(permit); // its response waits for news
                 let join_ms = JOIN_WAIT_MS.min(shortened(longest_ms));
                 let for_ms = wait_ms.or((epoch == 0 && h.instance_id.is_none()).then_some(join_ms));
                 self.wait_for_change(caller, group, h, for_ms.unwrap_or(0)).await?

@@ -26,30 +26,35 @@ struct Setup {
     _leaders_groups: Arc<super::NodeGroups>,
 }
 
+pub async fn gateway(groups: Arc<super::NodeGroups>, upstream: &FakeUpstream) -> Arc<Gateway> {
+    let address = |port| NodeAddress { host: "baton".into(), port };
+    let bootstrap = vec![format!("127.0.0.1:{}", upstream.port)];
+    let config = GatewayConfig {
+        connections_max: crate::CONNECTIONS_MAX,
+        budget: Default::default(),
+        admission: Default::default(),
+        node: 1,
+        listen: "127.0.0.1:0".parse().expect("an address"),
+        nodes: [(1, address(9000)), (2, address(9200))].into(),
+        entry: EntryConfig::default(),
+        upstream: UpstreamConfig { bootstrap, ..Default::default() },
+        brokers_file: None,
+        tls: None,
+        authenticator: None,
+    };
+    let gateway = Gateway::new(config, groups);
+    gateway.set_live_nodes(&gateway.config.nodes);
+    assert!(Watcher::new(gateway.clone()).ask().await.is_some());
+    gateway
+}
+
 impl Setup {
     async fn start() -> Self {
         let (all, upstream) = start_nodes(2, &[]).await;
         let mut all: Vec<_> = all.into_iter().map(Arc::new).collect();
         all.iter().for_each(|groups| groups.serve_other_nodes());
         all.sort_by_key(|groups| groups.node.is_led_elsewhere(&"g".into()));
-        let address = |port| NodeAddress { host: "baton".into(), port };
-        let bootstrap = vec![format!("127.0.0.1:{}", upstream.port)];
-        let config = GatewayConfig {
-            connections_max: crate::CONNECTIONS_MAX,
-            budget: Default::default(),
-            pacer: Default::default(),
-            node: 1,
-            listen: "127.0.0.1:0".parse().expect("an address"),
-            nodes: [(1, address(9000)), (2, address(9200))].into(),
-            entry: EntryConfig::default(),
-            upstream: UpstreamConfig { bootstrap, ..Default::default() },
-            brokers_file: None,
-            tls: None,
-            authenticator: None,
-        };
-        let gateway = Gateway::new(config, all[1].clone());
-        gateway.set_live_nodes(&gateway.config.nodes);
-        assert!(Watcher::new(gateway.clone()).ask().await.is_some());
+        let gateway = gateway(all[1].clone(), &upstream).await;
         Self { gateway, leader: all[0].node.clone(), upstream, _leaders_groups: all[0].clone() }
     }
 

@@ -109,7 +109,7 @@ fn start_gateway(groups: NodeGroups, bootstrap: Vec<String>) -> Arc<Gateway> {
     let config = GatewayConfig {
         connections_max: crate::CONNECTIONS_MAX,
         budget: Default::default(),
-        pacer: Default::default(),
+        admission: Default::default(),
         node: 1,
         listen: "127.0.0.1:0".parse().expect("an address"),
         nodes: [1, 2, 3].map(|n| (n, NodeAddress { host: format!("n{n}"), port: 9000 })).into(),

@@ -84,7 +84,7 @@ impl ShardDriver {
             shard.handle_timeout(now);
         }
         let served_ms = shard.served_ms(now).unwrap_or(0);
-        if self.reconnection.needs_restart(served_ms, || self.pacer.turns_members_away()) {
+        if self.reconnection.needs_restart(served_ms, || self.admission.turns_members_away()) {
             tracing::info!(
                 shard = shard.id(),
                 "members are still reconnecting, restarting all timers"

@@ -1,35 +1,43 @@
-//! How much work a period admits. Like TCP's congestion window, the amount doubles until a period
-//! ends late, is then cut, and grows slowly for a while.
+//! How much work a period admits. Like TCP's congestion window, the amount doubles until the node
+//! has a standing backlog, is then cut, and grows slowly for a while.
 
+use super::{
+    backlog::{Backlog, DELAY_MAX},
+    work::SMALL_COST,
+};
 use std::time::Duration;
 use tokio::time::Instant;
 
 const PERIOD: Duration = Duration::from_millis(10);
 /// While the node is strained, longer periods let more joins and commits share a log entry.
 const STRAINED_PERIOD: Duration = Duration::from_millis(100);
-/// A period that overruns by more is late. A leader's lease needs round trips of at most 240 ms,
-/// and each of them waits for CPU time several times.
-const DELAY_MAX: Duration = Duration::from_millis(50);
 /// The allowance of an idle node, and about what one core does in a period.
 const INITIAL: usize = 64;
 /// Work continues even if every period is late: at least this much after the longest rest. It must
 /// fit into the CPU time that heartbeats leave on the smallest node, or the backlog keeps growing
 /// until they time out.
 const MIN: usize = 4;
-/// The longest rest for one late period. A single pause of the process then refuses no request.
+/// The longest rest for one late period. It is shorter than a request's patience.
 const REST_STEP_MAX: Duration = Duration::from_millis(200);
 /// Periods that end late during a rest prolong it, up to this length.
 const REST_MAX: Duration = Duration::from_secs(1);
-/// How long a node is strained after a late period.
+/// How long a node is strained after a cut.
 const STRAINED_FOR: Duration = Duration::from_secs(2);
+/// For this long after a cut, the overload may well go on, and a smaller backlog causes the next.
+const WARY_FOR: Duration = Duration::from_secs(10);
+/// A debt is repaid in steps, between which the groups get their turns: so many in a period.
+const REPAYMENTS: usize = 16;
 
 #[derive(Debug)]
 pub struct Allowance {
     limit: usize,
-    /// The last work of a period can exceed the limit. The next period pays for that.
+    /// Small work and a batch of joins can exceed the limit. The next periods pay for that first.
     spent: usize,
+    /// By how much large work has exceeded the limit.
+    debt: usize,
     period: Duration,
-    late_at: Option<Instant>,
+    backlog: Backlog,
+    cut_at: Option<Instant>,
     /// After a delay, nothing is admitted for as long again. Raft catches up in that time.
     rest: Option<Rest>,
     pace: Pace,
@@ -62,8 +70,8 @@ impl Pace {
 
 impl Default for Allowance {
     fn default() -> Allowance {
-        let pace = Pace::default();
-        Allowance { limit: INITIAL, spent: 0, period: PERIOD, late_at: None, rest: None, pace }
+        let (spent, debt, backlog, cut_at, rest, pace) = Default::default();
+        Allowance { limit: INITIAL, spent, debt, period: PERIOD, backlog, cut_at, rest, pace }
     }
 }
 
@@ -77,22 +85,57 @@ impl Allowance {
         self.rest.is_none() && self.spent < self.limit
     }
 
-    /// Whether a batch may take more. It can exceed the limit, and later periods pay for that.
-    pub fn has_credit(&self) -> bool {
+    pub fn is_in_first_third(&self) -> bool {
+        self.has_room() && 3 * self.spent < self.limit
+    }
+
+    pub fn has_room_for_batch(&self) -> bool {
         self.spent < INITIAL
+    }
+
+    /// Whether work of this cost may begin. It runs on credit if it is large and nothing is owed.
+    pub fn allows(&self, cost: usize) -> bool {
+        self.has_room() && (self.debt == 0 || cost <= self.left().max(SMALL_COST))
     }
 
     /// Whether work may soon have to wait for the next period.
     pub fn is_scarce(&self) -> bool {
-        self.rest.is_some() || 2 * self.spent >= self.limit
+        self.rest.is_some() || self.debt > 0 || 2 * self.spent >= self.limit
     }
 
     pub fn spend(&mut self, cost: usize) {
+        let paid = cost.min(self.left().max(SMALL_COST));
+        self.spent += paid;
+        // Only a lone request begins despite a debt. Its client's earlier work is done by then.
+        self.debt = self.debt.max(cost - paid);
+    }
+
+    pub fn has_debt(&self) -> bool {
+        self.debt > 0
+    }
+
+    pub fn may_repay(&self) -> bool {
+        self.has_debt() && self.has_room()
+    }
+
+    /// Repays a part of the debt, and returns its cost.
+    pub fn repay(&mut self) -> usize {
+        let cost = self.limit.div_ceil(REPAYMENTS).min(self.left()).min(self.debt);
+        self.debt -= cost;
         self.spent += cost;
+        cost
+    }
+
+    fn left(&self) -> usize {
+        self.limit.saturating_sub(self.spent)
+    }
+
+    pub fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
     }
 
     pub fn is_strained(&self, now: Instant) -> bool {
-        self.late_at.is_some_and(|at| now < at + STRAINED_FOR)
+        self.cut_at.is_some_and(|at| now < at + STRAINED_FOR)
     }
 
     /// Whether the node admits less than a tenth of what one core does.
@@ -112,13 +155,15 @@ impl Allowance {
         self.spent -= paid;
         self.pace.record(paid, took);
         let delay = took.saturating_sub(self.period);
-        if delay > DELAY_MAX {
+        let was_overloaded = self.cut_at.is_some_and(|at| now < at + WARY_FOR);
+        if self.backlog.note(took, delay, was_overloaded) {
             self.cut(delay, now);
-        } else if self.rest.is_none() {
+        } else if self.rest.is_none() && self.backlog.is_empty() {
             self.grow(spent, now);
         }
         self.rest = self.rest.filter(|rest| now < rest.until);
-        let is_needed = was_scarce || self.limit > INITIAL || self.is_strained(now);
+        let is_unusual = self.limit > INITIAL || self.period != PERIOD || !self.backlog.is_empty();
+        let is_needed = was_scarce || is_unusual;
         if !is_needed {
             self.pace = Pace::default();
         }
@@ -133,7 +178,7 @@ impl Allowance {
         let share = DELAY_MAX.div_duration_f64(delay).min(0.75);
         self.limit = MIN.max((before * share) as usize);
         self.period = STRAINED_PERIOD;
-        self.late_at = Some(now);
+        self.cut_at = Some(now);
         let since = self.rest.map_or(now, |rest| rest.since);
         let until = now + delay.min(REST_STEP_MAX);
         self.rest = Some(Rest { since, until: until.min(since + REST_MAX) });
