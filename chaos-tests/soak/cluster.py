@@ -24,7 +24,7 @@ PROGRAMS = testkit.baton_path().parent
 PATIENCE = 240.0
 GATEWAY_PORTS = 101
 accepts, reserve_port, reserve_ports = testkit.accepts, testkit.reserve_port, testkit.reserve_ports
-clean_environment = launcher.clean_environment
+clean_environment, send = launcher.clean_environment, launcher.send
 
 
 class Skipped(Exception):

@@ -1,8 +1,8 @@
 """Overloads nodes that have twice the CPU time that their workers need. Needs root.
 
 `cargo xtask soak overload` runs all cases, `python overload.py CASE ...` some. BATON names a
-release build. Each case has a flood of commits, a shortage of CPU time, a restart of all nodes and
-a start of all workers at once. No key may ever have two owners.
+release build. Each case but `pools` has a flood of commits, a shortage of CPU time, a restart of
+all nodes and a start of all workers at once. No key may ever have two owners.
 """
 
 import signal
@@ -173,7 +173,7 @@ def run_trial(folder: Path, workers: Workers, has_tls: bool) -> None:
         Trial(cluster.start(), limits, workers).run()
 
 
-def with_library(package: str, file: str | None, count: int, has_tls: bool, folder: Path) -> None:
+def install(package: str, file: str | None, count: int, folder: Path) -> Workers:
     """`file` is the program in the installed package, unless its command suffices."""
     import libraries
 
@@ -187,8 +187,26 @@ def with_library(package: str, file: str | None, count: int, has_tls: bool, fold
     command = [*installed.command, *([str(place / file)] if file else []), "fleet"]
     # Hundreds of Python's threads in one process would starve each other.
     processes = count // GROUP_SIZE if package == "python" else 1
-    workers = Workers(command, installed.environment, count, processes=processes)
-    run_trial(folder, workers, has_tls)
+    return Workers(command, installed.environment, count, processes=processes)
+
+
+def with_library(package: str, file: str | None, count: int, has_tls: bool, folder: Path) -> None:
+    run_trial(folder, install(package, file, count, folder), has_tls)
+
+
+def with_pools(folder: Path) -> None:
+    """1,000 workers start at once, each with its own pool of 100 keys. No CPU limit applies."""
+    workers, cluster = install("go", "worker", 1_000, folder), new_cluster(folder, False, None)
+    keys = [{"key": f"k{n}", "pool": f"pool-{n % workers.count}"} for n in range(100_000)]
+    cluster.start().nodes[0].call("/v1/groups/pools/keys", "PUT", {"keys": keys}, 60)
+    environment = workers.environment | {"BATON_SERVERS": cluster.servers, "POOLS": "1"}
+    with Fleet(workers.command, environment, [["pools"] * workers.count], folder / "all") as fleet:
+        began = time.monotonic()
+        wait_until("all keys have started", lambda: fleet.starts().total() >= len(keys))
+        took = time.monotonic() - began
+        time.sleep(STEADY_SECONDS)
+        print(f"{fleet.starts().total()} starts; the first {len(keys)} took {took:.0f} s")
+        assert took < RECOVERY_SECONDS and fleet.starts().total() == len(keys)
 
 
 def with_kafka(has_tls: bool, folder: Path) -> None:
@@ -210,6 +228,7 @@ CASES: dict[str, Callable[[Path], None]] = {
     "python-tls": partial(with_library, "python", "fleet.py", 100, True),
     "node-tls": partial(with_library, "node", "fleet.mjs", 100, True),
     "kafka-tls": partial(with_kafka, True),
+    "pools": with_pools,
 }
 
 if __name__ == "__main__":

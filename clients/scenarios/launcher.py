@@ -54,11 +54,18 @@ class Launcher:
 
 
 def send(
-    url: str, method: str, body: object = None, timeout: int = 5, ca: str | None = None
+    url: str,
+    method: str,
+    body: object = None,
+    timeout: int = 5,
+    ca: str | None = None,
+    token: str | None = None,
 ) -> tuple[int, str]:
     """Returns the status and the body of the response, or 0 and nothing if there is none."""
     content = None if body is None else json.dumps(body).encode()
     headers = {"content-type": "application/json"}
+    if token:
+        headers["authorization"] = f"Bearer {token}"
     request = urllib.request.Request(url, content, headers, method=method)
     context = ssl.create_default_context(cafile=ca) if ca else None
     try:

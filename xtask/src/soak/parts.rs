@@ -407,14 +407,24 @@ const LIMITS: &[Check] = &[
     },
 ];
 
-const OVERLOAD: &[Check] = &[Check {
-    name: "overload",
-    what: "workers survive a lack of CPU time",
-    phase: Phase::Alone,
-    needs: &[Root, KafkaClients, Libraries],
-    full: "python chaos-tests/soak/overload.py",
-    short: Some("python chaos-tests/soak/overload.py python-tls"),
-}];
+const OVERLOAD: &[Check] = &[
+    Check {
+        name: "shortage",
+        what: "workers survive a lack of CPU time",
+        phase: Phase::Alone,
+        needs: &[Root, KafkaClients, Libraries],
+        full: "python chaos-tests/soak/overload.py",
+        short: Some("python chaos-tests/soak/overload.py python-tls"),
+    },
+    Check {
+        name: "floods",
+        what: "pauses and floods cost quiet groups nothing",
+        phase: Phase::Alone,
+        needs: &[Root, KafkaClients, Python],
+        full: "python chaos-tests/soak/floods.py",
+        short: Some("python chaos-tests/soak/floods.py pauses large-commits"),
+    },
+];
 
 #[cfg(test)]
 mod tests {

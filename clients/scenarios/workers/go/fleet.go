@@ -16,7 +16,11 @@ func runFleet(ctx context.Context) error {
 		work := func(ctx context.Context, guard *baton.Guard) error {
 			return workInFleet(ctx, group, member, guard)
 		}
-		if _, err := baton.Join(ctx, baton.Options{Group: group, Keys: true}, work); err != nil {
+		options := baton.Options{Group: group, Keys: true}
+		if os.Getenv("POOLS") != "" {
+			options.Pools = []string{fmt.Sprint("pool-", member)}
+		}
+		if _, err := baton.Join(ctx, options, work); err != nil {
 			return err
 		}
 	}
@@ -26,6 +30,9 @@ func runFleet(ctx context.Context) error {
 
 func workInFleet(ctx context.Context, group string, member int, guard *baton.Guard) error {
 	fmt.Println("start", group)
+	if os.Getenv("POOLS") != "" {
+		<-ctx.Done()
+	}
 	for ctx.Err() == nil {
 		before := time.Now().UnixMilli()
 		token, err := guard.Check()
