@@ -220,7 +220,7 @@ fn addresses(options: &Options, security: &Security) -> Result<Addresses> {
 
 /// Describes each unprotected address that other machines can reach, and how to protect it.
 fn open_listeners(options: &Options, security: &Security, peer: &str) -> Result<Vec<String>> {
-    // With an account of Baton, clients must authenticate at the upstream too.
+    // If Baton logs in to the upstream, its Kafka clients must log in too.
     let protects_kafka = options.kafka.clients.has_tls(security)
         && options.kafka.upstream_security.upstream_user.is_some();
     let listeners = [

@@ -1,4 +1,4 @@
-//! Answers the commits that have piled up on a connection together.
+//! Answers a connection's queued commits as one batch.
 
 use super::{Requests, key_and_version};
 use crate::{

@@ -60,7 +60,7 @@ pub enum ShardMessage {
         member: MemberId,
         heard_at: Millis,
     },
-    /// A Kafka member was heard at `heard_at`, but its heartbeats wait behind its commits.
+    /// A Kafka member was heard at `heard_at`, but its heartbeats wait behind another request.
     HeartbeatDelayed {
         group: GroupId,
         member: MemberId,

@@ -16,7 +16,7 @@ use std::{
 const JOINS_PER_MS: usize = 2;
 /// The longest time for which clients are asked to wait before they repeat a join.
 const JOIN_RETRY_AFTER_MS: Millis = 10_000;
-/// The same for other requests. A member must reach its leader before its lease ends.
+/// The longest pause before any other retry. A member must reach its leader before its lease ends.
 const RETRY_AFTER_MS: Millis = 1_000;
 /// This node repeats a request sooner than it would ask a client to, by this factor. Without load
 /// that is every 25 ms.

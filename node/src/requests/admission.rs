@@ -19,7 +19,7 @@ use baton_coordinator::{
 use baton_raft::BoxFuture;
 use std::time::Duration;
 
-/// The line of all heartbeats whose senders are no members.
+/// The line of all heartbeats whose senders are not members.
 const STRANGERS: Line = Line::Named("strangers");
 
 /// Most of a request's budget is left for the work itself. A join's work is its wait for others.
@@ -48,7 +48,7 @@ impl Inner {
         })
     }
 
-    /// The same for a request of this node's own client.
+    /// The work of a request from this node's own client. None: it begins at once.
     pub fn work_of_client(&self, shard: u16, request: &Request) -> Option<Work> {
         self.work_of(request).filter(|work| match work {
             // Many reads never reach a shard, so the client ports admit them.

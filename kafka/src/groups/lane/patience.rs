@@ -18,8 +18,8 @@ pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const SLOW_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Lane {
-    /// Waits for an answer. The time in which the upstream delays the first lock does not count, nor
-    /// does that in which this node is overloaded.
+    /// Waits for an answer. The time limit restarts while the upstream delays the first lock, and
+    /// while this node is overloaded.
     pub async fn in_time<T>(&self, answer: impl Future<Output = T>) -> Result<T, LaneError> {
         let (mut answer, mut since, mut step) = (pin!(answer), Instant::now(), ANSWER_TIMEOUT);
         loop {

@@ -79,7 +79,7 @@ impl NodeGroups {
         answered.map(|((caller, request), results)| response(&caller, request, &results)).collect()
     }
 
-    /// Stores commits for one group, which their callers may all use, or all not use.
+    /// Stores commits for one group. Either all of them are authorized for it, or none is.
     async fn store_in_group(
         &self,
         requests: &[(Caller, OffsetCommitRequest)],

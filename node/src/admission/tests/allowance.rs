@@ -3,8 +3,8 @@ use crate::admission::allowance::Allowance;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Ends a period `delay_ms` after its planned time. Returns what the next one admits of a
-/// demand of 1,000.
+/// Ends a period `delay_ms` after its planned time. Returns how many of 1,000 waiting commits the
+/// next period admits.
 fn next_period(allowance: &mut Allowance, delay_ms: u64, now: &mut Instant) -> usize {
     let took = allowance.period() + Duration::from_millis(delay_ms);
     *now += took;
