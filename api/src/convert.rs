@@ -158,6 +158,8 @@ pub fn heartbeat(v: core::HeartbeatView) -> api::HeartbeatResponse {
         lease_ms: v.lease_ms,
         assignment_revision: v.assignment_revision.0,
         assignment: v.assignment.as_ref().map(|a| assignment(a, &v.topic_ids, &v.keys, &v.values)),
+        granted: v.granted.as_ref().map(|a| assignment(a, &v.topic_ids, &v.keys, &v.values)),
+        assignment_count: v.assignment_count,
         pending_revocation: by_topic(&v.pending_revocation),
         taken: by_topic(&v.taken),
         waited_at_most_ms: v.waited_at_most_ms,
@@ -166,6 +168,7 @@ pub fn heartbeat(v: core::HeartbeatView) -> api::HeartbeatResponse {
         accepts: (STATEMENTS.into_iter().filter(|_| v.accepts_statements))
             .chain(v.accepts_load.then_some(api::RequestField::Load))
             .chain(v.accepts_stalled.then_some(api::RequestField::Stalled))
+            .chain(v.accepts_differences.then_some(api::RequestField::Differences))
             .collect(),
     }
 }

@@ -7,14 +7,14 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Each file, and what its coordinator accepts. The second one is for clients that make statements
-/// about their partitions, the third one for those that also prepare partitions. The fourth one adds
-/// the values of keys, and the last has every error in every state.
-const FILES: [(&str, &str); 5] = [
+/// Each file, and what its coordinator supports: statements about partitions, preparations, values
+/// and differences, each in addition to the former. The last has every error in every state.
+const FILES: [(&str, &str); 6] = [
     ("member", "plain"),
     ("member-partitions", "statements"),
     ("member-upcoming", "upcoming"),
     ("member-values", "values"),
+    ("member-differences", "differences"),
     ("member-errors", "errors"),
 ];
 

@@ -61,8 +61,8 @@ pub struct HeartbeatRequest {
     /// request, unless `consumer.assignor` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assignor: Option<String>,
-    /// The partitions that the member uses now. If absent, the heartbeat confirms no revocation:
-    /// omit it while the last response has nothing in `pending_revocation` and `taken`.
+    /// The partitions that the member still uses. Those that are in its assignment, and that it
+    /// does not give up, may be left out. If absent, the heartbeat confirms no revocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<TopicPartitions>>"))]
     pub owned: Option<Vec<Owned>>,
@@ -132,6 +132,14 @@ pub struct HeartbeatRequest {
     /// heartbeat lists them all. The server reads 100 entries and 10,000 partitions.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub stalled: Vec<StallReport>,
+    /// The response may have `granted` instead of `assignment`. Requires `obeys_taken`. Send it only
+    /// if `accepts` in the last response names it.
+    #[serde(
+        default,
+        deserialize_with = "null_as_default",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub differences: bool,
 }
 
 /// Partitions of one topic that are loading, or that are failing with the same error.
@@ -200,9 +208,17 @@ pub struct HeartbeatResponse {
     pub lease_ms: u64,
     /// Send it once the assignment is fully applied.
     pub assignment_revision: u64,
-    /// All partitions of the member; null only if the `assignment_revision` of the request is
-    /// current.
+    /// All partitions of the member; null if the `assignment_revision` of the request is current,
+    /// or if the response has `granted`.
     pub assignment: Option<Vec<AssignedTopic>>,
+    /// The grants since the request's `assignment_revision`, if it asked for `differences`. The new
+    /// assignment is the old one without `pending_revocation` and `taken`, and with these.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub granted: Option<Vec<AssignedTopic>>,
+    /// With `granted`, the number of partitions in the new assignment. A member that arrives at
+    /// another number discards the response, and retries without `differences`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assignment_count: Option<u64>,
     /// The member stops these partitions, then confirms with this `assignment_revision`.
     pub pending_revocation: Vec<TopicPartitions>,
     /// The member stops using these partitions at their previous deadline: this response does not
@@ -214,12 +230,12 @@ pub struct HeartbeatResponse {
     #[serde(default)]
     pub notices: Vec<Notice>,
     /// The newer fields that the next heartbeat may contain: `obeys_taken`, `leaving_ms`,
-    /// `give_up`, `load`, `stalled`.
+    /// `give_up`, `load`, `stalled`, `differences`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub accepts: Vec<RequestField>,
-    /// All partitions that the member is asked to prepare; absent if there are none, or if
-    /// `assignment` is null. The member must not use them until they are in `assignment`.
+    /// All partitions that the member is asked to prepare; absent if there are none, or if the
+    /// request's revision is current. The member must not use them until they are granted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upcoming: Vec<UpcomingTopic>,
 }
@@ -233,6 +249,7 @@ pub enum RequestField {
     GiveUp,
     Load,
     Stalled,
+    Differences,
     /// A field that this version does not know.
     #[serde(other)]
     Other,

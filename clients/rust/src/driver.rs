@@ -16,7 +16,6 @@ use crate::{
     event::{EndReason, Event},
     heartbeat::{follow_majority, send, stop_if_replaced},
     join_options::JoinOptions,
-    keys::KeyNames,
     load::Reporter,
     log::list,
     machine::{
@@ -40,8 +39,8 @@ use tokio::{
     time::sleep,
 };
 
-/// Each step of the state machine costs time for all partitions. So after reports the driver takes no
-/// further ones for this time per partition, and the next step handles all that have accumulated.
+/// A heartbeat lists all partitions that are stopping. So after reports the driver takes no further
+/// ones for this time per such partition, and the next heartbeat confirms all that have accumulated.
 const BATCH_PAUSE: Nanos = 20_000;
 /// How often the driver looks whether a stalled runtime runs again.
 const STALL_POLL: Nanos = 100 * MS;
@@ -73,8 +72,6 @@ pub(crate) struct MemberDriver {
     /// For the next time that the member joins after it has stepped aside.
     pub config: Config,
     pub join_options: JoinOptions,
-    /// Those of the newest assignment.
-    pub key_names: KeyNames,
     /// Why the cluster refuses a singleton.
     pub refusal: Option<String>,
     pub stall_timeout: Option<Duration>,
@@ -178,7 +175,7 @@ impl MemberDriver {
             }
             self.check_progress();
             self.give_up_waiting();
-            self.stalls.hurry_if_due(&mut self.machine, &self.context.table);
+            self.stalls.hurry_if_due(&mut self.machine);
             if !self.is_stalled()
                 && let Some(mut heartbeat) = self.machine.next_heartbeat(clock::now())
             {
@@ -241,15 +238,11 @@ impl MemberDriver {
 
     fn handle_response(&mut self, ticket: HeartbeatTicket, outcome: HeartbeatOutcome) {
         self.report_notices(&outcome);
-        let names = match &outcome {
-            HeartbeatOutcome::Accepted(response) => {
-                self.reporter.follow(&response.accepts, &self.context.table, clock::now());
-                self.stalls.is_accepted = response.accepts.contains(&RequestField::Stalled);
-                KeyNames::of(response)
-            }
-            _ => KeyNames::default(),
-        };
-        let (seen, deadline) = (self.machine.seen(), self.machine.deadline());
+        if let HeartbeatOutcome::Accepted(response) = &outcome {
+            self.reporter.follow(&response.accepts, &self.context.table, clock::now());
+            self.stalls.is_accepted = response.accepts.contains(&RequestField::Stalled);
+        }
+        let deadline = self.machine.deadline();
         self.decided_at = clock::now();
         self.machine.handle_response(ticket, outcome, self.decided_at);
         match self.machine.deadline() {
@@ -260,9 +253,6 @@ impl MemberDriver {
             _ => {}
         }
         stop_if_replaced(&self.context, &mut self.machine);
-        if self.machine.seen() != seen {
-            self.key_names = names;
-        }
     }
 
     /// The time until the driver has something to do.
@@ -331,7 +321,7 @@ impl MemberDriver {
     }
 
     fn delay_next_batch(&mut self) {
-        let pause = self.context.table.len() as u64 * BATCH_PAUSE;
+        let pause = self.machine.stopping_count() as u64 * BATCH_PAUSE;
         if pause >= MS {
             self.pace.next_batch = clock::now().saturating_add(pause);
         }
@@ -404,8 +394,7 @@ impl MemberDriver {
                     for (partition, token) in &granted {
                         s.emit(Event::Granted { partition: partition.clone(), token: *token, at });
                     }
-                    let guards =
-                        s.table.grant(&granted, |x| self.key_names.get(x, self.machine.value(x)));
+                    let guards = s.table.grant(&granted, |x| self.machine.key(x));
                     self.stalls.note_grants(&guards, self.join_options.prepares);
                     s.log.info(&format!("granted {}", list(&s.table.names(&granted))));
                     let _ = self.calls.send(ListenerCall::Assigned(guards));

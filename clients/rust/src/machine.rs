@@ -9,16 +9,20 @@
 //! - The deadline is counted from the time the renewing heartbeat was *sent*.
 //! - The member confirms a revocation or rejoins only after the listener has stopped the
 //!   partitions.
+//!
+//! A step visits only the partitions that a response or a callback names, so its cost does not grow
+//! with the assignment.
 
 mod assignment;
 mod effect;
+mod holdings;
+mod keys;
 mod schedule;
 mod statements;
 mod strain;
 #[cfg(test)]
 mod tests;
 mod upcoming;
-mod values;
 
 pub use assignment::by_topic;
 pub use effect::{Callback, Effect, StopReason};
@@ -29,11 +33,12 @@ use crate::{
     partition::{Granted, Partition},
 };
 use baton_api_types::{HeartbeatRequest, HeartbeatResponse, Problem, code};
+use holdings::{Holdings, Use};
+use keys::Keys;
 use statements::Statements;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use strain::Strain;
 use upcoming::Upcoming;
-use values::Values;
 
 /// Settings of a member.
 #[derive(Clone, Debug)]
@@ -80,6 +85,8 @@ pub struct HeartbeatTicket {
     /// Whether it has statements, and whether it says that the member leaves.
     states: bool,
     leaves: bool,
+    /// Whether its response may list only the grants since `revision`.
+    differences: bool,
 }
 impl HeartbeatTicket {
     fn is_long_poll(&self) -> bool {
@@ -105,22 +112,6 @@ enum Phase {
     Leaving,
 }
 
-/// The state of an owned partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Use {
-    Active,
-    /// `on_revoked` runs; the partition may still be used.
-    Revoking,
-    /// `on_lost` runs; the partition may not be used.
-    Lost,
-}
-#[derive(Clone, Debug)]
-struct OwnedPartition {
-    token: u64,
-    state: Use,
-    cap: Option<Nanos>,
-}
-
 /// A member of a group.
 pub struct MemberStateMachine {
     config: Config,
@@ -135,7 +126,11 @@ pub struct MemberStateMachine {
     applied: u64,
     /// The newest assignment: partition to token.
     assignment: BTreeMap<Partition, u64>,
-    owned: BTreeMap<Partition, OwnedPartition>,
+    /// A response did not fit `assignment`, so the member asks for the whole one.
+    doubts_assignment: bool,
+    owned: Holdings,
+    /// The partitions that the next step may have to revoke, grant or prepare.
+    unsettled: BTreeSet<Partition>,
     deadline: Option<Nanos>,
     interval_ms: u64,
     /// 0 before the first response.
@@ -159,7 +154,7 @@ pub struct MemberStateMachine {
     is_revoking: bool,
     statements: Statements,
     upcoming: Upcoming,
-    values: Values,
+    keys: Keys,
     /// Minimum delay of the next join.
     rejoin_after_ms: u64,
     effects: VecDeque<Effect>,
@@ -182,7 +177,9 @@ impl MemberStateMachine {
             seen: 0,
             applied: 0,
             assignment: BTreeMap::new(),
-            owned: BTreeMap::new(),
+            doubts_assignment: false,
+            owned: Holdings::default(),
+            unsettled: BTreeSet::new(),
             deadline: None,
             interval_ms: DEFAULT_INTERVAL_MS,
             lease_ms: 0,
@@ -198,7 +195,7 @@ impl MemberStateMachine {
             is_revoking: false,
             statements: Statements::default(),
             upcoming: Upcoming::default(),
-            values: Values::default(),
+            keys: Keys::default(),
             rejoin_after_ms: 0,
             effects: VecDeque::new(),
         }
@@ -235,7 +232,7 @@ impl MemberStateMachine {
     pub fn next_wakeup(&self) -> Nanos {
         let heartbeat =
             if self.in_flight.is_none() && self.should_heartbeat() { self.due } else { Nanos::MAX };
-        let caps = self.owned.values().filter(|o| o.state != Use::Lost).filter_map(|o| o.cap);
+        let caps = self.owned.caps().map(|(_, at)| at);
         let expiry = if self.config.self_fencing {
             self.deadline.into_iter().chain(caps).min().unwrap_or(Nanos::MAX)
         } else {
@@ -259,12 +256,7 @@ impl MemberStateMachine {
         {
             self.lose_all(StopReason::Lapsed, deadline, now, 0);
         }
-        let expired: Vec<(Granted, Nanos)> = self
-            .owned
-            .iter()
-            .filter(|(_, o)| o.state != Use::Lost)
-            .filter_map(|(p, o)| o.cap.filter(|c| now >= *c).map(|c| ((p.clone(), o.token), c)))
-            .collect();
+        let expired = Vec::from_iter(self.owned.caps().filter(|(_, at)| now >= *at));
         for (granted, at) in expired {
             self.lose(vec![granted], StopReason::Taken, at);
         }
@@ -301,8 +293,9 @@ impl MemberStateMachine {
         };
         let mut stopped = Vec::new();
         for (p, token) in granted {
-            if self.owned.get(p).is_some_and(|o| o.token == *token && o.state == state) {
+            if self.owned.get(p) == Some((*token, state)) {
                 self.owned.remove(p);
+                self.unsettled.insert(p.clone());
                 stopped.push((p.clone(), *token));
             }
         }
@@ -326,15 +319,18 @@ impl MemberStateMachine {
         self.discard_preparations();
         self.assignment.clear();
         self.statements.given_up.clear();
-        self.revoke_where(|_, o| o.state == Use::Active);
+        self.revoke(self.owned.select(|state| state == Use::Active));
     }
 
     fn accepted(&mut self, ticket: HeartbeatTicket, r: HeartbeatResponse, now: Nanos) {
         let own_deadline = self.deadline_of(ticket, r.lease_ms);
         let late = self.config.self_fencing && now >= own_deadline;
         let is_newer = r.assignment_revision > self.seen;
-        // A newer revision must come with its assignment. A response without it is not valid.
-        if late || (is_newer && r.assignment.is_none()) {
+        if late {
+            return self.schedule_retry(now, None);
+        }
+        if is_newer && r.assignment.is_none() && !(ticket.differences && self.adds_up(&r)) {
+            self.doubts_assignment = true;
             return self.schedule_retry(now, None);
         }
         self.failures = 0;
@@ -388,7 +384,7 @@ impl MemberStateMachine {
         match problem.code.as_str() {
             // The node does not know a statement. The protocol says to retry without them.
             code::INVALID_FIELD if ticket.states => {
-                self.statements.stop();
+                self.stop_statements();
                 self.schedule_retry(now, None);
             }
             code::FENCED_MEMBER_EPOCH => self.rejoin(StopReason::Fenced, now),
@@ -443,12 +439,7 @@ impl MemberStateMachine {
         self.statements.given_up.clear();
         self.discard_preparations();
         self.rejoin_after_ms = rejoin_after_ms;
-        let granted: Vec<Granted> = self
-            .owned
-            .iter()
-            .filter(|(_, o)| o.state != Use::Lost)
-            .map(|(p, o)| (p.clone(), o.token))
-            .collect();
+        let granted = self.owned.select(|state| state != Use::Lost);
         if !granted.is_empty() {
             self.lose(granted, reason, at);
         }

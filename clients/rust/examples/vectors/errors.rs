@@ -152,6 +152,8 @@ impl Walk {
             lease_ms: LEASE_MS,
             assignment_revision: revision,
             assignment: Some(vec![assigned]),
+            granted: None,
+            assignment_count: None,
             pending_revocation: revoked.iter().map(revoke).collect(),
             taken: vec![],
             waited_at_most_ms: 0,

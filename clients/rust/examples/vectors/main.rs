@@ -31,6 +31,8 @@ pub enum Kind {
     Upcoming,
     /// Keys have values.
     Values,
+    /// Responses list only the new grants.
+    Differences,
 }
 
 /// SplitMix64.
@@ -202,7 +204,7 @@ impl Walk {
         // Mostly in the order of a healthy member.
         let choice = match self.rng.below(10) {
             0..=5 if self.sent.is_some() => 5,
-            0..=5 if !self.calls.is_empty() => 8,
+            0..=5 if !self.calls.is_empty() && !self.server.differences => 8,
             0..=5 => 1,
             _ => self.rng.below(10),
         };
@@ -215,7 +217,10 @@ impl Walk {
             1..=4 => Some(self.send()),
             5..=7 => self.receive(),
             8 if self.calls.is_empty() => None,
-            8 => Some(self.finish_callback(0)),
+            8 => {
+                let overlaps = self.server.differences && self.rng.chance(50);
+                Some(self.finish_callback(if overlaps { self.calls.len() - 1 } else { 0 }))
+            }
             _ if self.server.asked.is_some() && self.rng.chance(75) => self.report_prepared(),
             _ if self.server.asked.is_some() && self.rng.chance(25) => Some(self.hand_over()),
             _ if self.server.statements && self.rng.chance(40) => self.give_up(),
@@ -291,6 +296,7 @@ impl Walk {
             _ => {
                 let mut answer = self.server.answer(&body, r);
                 self.server.asked.iter().for_each(|asked| asked.add_to(&body, &mut answer));
+                self.server.shorten(&body, &mut answer, r);
                 self.old = Some((ticket, answer.clone()));
                 HeartbeatOutcome::Accepted(Box::new(answer))
             }
@@ -367,6 +373,7 @@ fn main() {
         Some("statements") => Kind::Statements,
         Some("upcoming") => Kind::Upcoming,
         Some("values") => Kind::Values,
+        Some("differences") => Kind::Differences,
         Some("errors") => return errors::walks().for_each(|walk| println!("{walk}")),
         _ => Kind::Plain,
     };

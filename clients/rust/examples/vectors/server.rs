@@ -13,6 +13,7 @@ const TOPICS: [&str; 2] = ["a", "b"];
 pub struct Server {
     /// It accepts what members state about their partitions.
     pub statements: bool,
+    pub differences: bool,
     epoch: i32,
     revision: u64,
     next: u64,
@@ -39,8 +40,9 @@ fn topics(parts: impl Iterator<Item = i32>) -> Vec<TopicPartitions> {
 
 impl Server {
     pub fn new(kind: Kind) -> Self {
-        let asked = (kind >= Kind::Upcoming).then(|| Asked::new(kind == Kind::Values));
-        Self { statements: kind >= Kind::Statements, asked, next: 10, ..Self::default() }
+        let asked = (kind >= Kind::Upcoming).then(|| Asked::new(kind >= Kind::Values));
+        let (statements, differences) = (kind >= Kind::Statements, kind >= Kind::Differences);
+        Self { statements, differences, asked, next: 10, ..Self::default() }
     }
 
     fn token(&mut self) -> u64 {
@@ -153,6 +155,8 @@ impl Server {
             lease_ms,
             assignment_revision: self.revision,
             assignment,
+            granted: None,
+            assignment_count: None,
             pending_revocation: topics(self.pending.keys().copied()),
             taken: topics(self.taken.iter().copied()),
             waited_at_most_ms: h.wait_ms,
@@ -160,5 +164,22 @@ impl Server {
             accepts,
             upcoming: vec![],
         }
+    }
+
+    /// Turns the assignment of a response into a difference, which is sometimes wrong or unwanted.
+    pub fn shorten(&self, h: &HeartbeatRequest, response: &mut HeartbeatResponse, r: &mut Rng) {
+        if !self.differences || r.chance(5) {
+            return;
+        }
+        response.accepts.push(RequestField::Differences);
+        let Some(mut topics) = response.assignment.take_if(|_| h.differences || r.chance(3)) else {
+            return;
+        };
+        for topic in &mut topics {
+            topic.partitions.retain(|x| Some(x.token) > h.assignment_revision && !r.chance(3));
+        }
+        topics.retain(|topic| !topic.partitions.is_empty());
+        response.granted = Some(topics);
+        response.assignment_count = (!r.chance(2)).then_some(self.assigned.len() as u64);
     }
 }

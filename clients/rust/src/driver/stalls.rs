@@ -1,6 +1,5 @@
 //! Adds the loading and failing partitions to heartbeats, while the coordinator accepts them.
 
-use super::BATCH_PAUSE;
 use crate::{
     clock::{self, MS, Nanos},
     guard::{Guard, Table},
@@ -51,10 +50,10 @@ impl StallReporter {
         self.due = self.is_accepted.then_some(at);
     }
 
-    pub fn hurry_if_due(&mut self, machine: &mut MemberStateMachine, table: &Table) {
+    pub fn hurry_if_due(&mut self, machine: &mut MemberStateMachine) {
         let now = clock::now();
         if self.due.take_if(|due| now >= *due).is_some() {
-            self.next_hurry = now.saturating_add(HURRY_INTERVAL + table.len() as u64 * BATCH_PAUSE);
+            self.next_hurry = now.saturating_add(HURRY_INTERVAL);
             machine.hurry_heartbeat(now);
         }
     }

@@ -64,9 +64,6 @@ impl Table {
         let open = cells.iter().filter(|(_, cell)| cell.open.load(SeqCst));
         open.map(|(p, cell)| self.guard_of(p, cell)).collect()
     }
-    pub fn len(&self) -> usize {
-        self.cells().len()
-    }
     pub fn metering(&self) -> &Metering {
         &self.lease.metering
     }

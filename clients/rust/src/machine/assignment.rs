@@ -1,11 +1,12 @@
 //! Applying an assignment: grants, revocations and losses.
 
-use super::{Effect, HeartbeatTicket, MemberStateMachine, OwnedPartition, StopReason, Use};
+use super::{Effect, HeartbeatTicket, MemberStateMachine, StopReason, Use};
 use crate::{
     clock::{MS, Nanos},
+    keys::Key,
     partition::{Granted, Partition},
 };
-use baton_api_types::{HeartbeatResponse, Owned, TopicPartitions};
+use baton_api_types::{AssignedTopic, HeartbeatResponse, Owned, TopicPartitions};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl MemberStateMachine {
@@ -16,7 +17,18 @@ impl MemberStateMachine {
 
     /// The value of a key in the newest assignment.
     pub fn value(&self, granted: &Granted) -> Option<&str> {
-        self.values.get(granted)
+        self.keys.get(granted)?.value.as_deref()
+    }
+
+    /// The name and the value of a key in the newest assignment. None for a partition of a topic.
+    pub(crate) fn key(&self, granted: &Granted) -> Option<Key> {
+        let key = self.keys.get(granted)?;
+        Some(Key { name: key.name.clone()?, value: key.value.clone() })
+    }
+
+    /// How many partitions the listener has yet to stop.
+    pub(crate) fn stopping_count(&self) -> usize {
+        self.owned.stopping().len()
     }
 
     /// Treats the lease as expired, for example if the program saw it expire just before a renewal.
@@ -28,8 +40,8 @@ impl MemberStateMachine {
     /// process may have been frozen for that long, so a heartbeat is due.
     pub fn count_clock_jump(&mut self, jump: Nanos, now: Nanos) {
         self.jumped_in_flight = self.jumped_in_flight.saturating_add(jump);
-        let caps = self.owned.values_mut().filter_map(|owned| owned.cap.as_mut());
-        caps.chain(&mut self.deadline).for_each(|end| *end = end.saturating_sub(jump));
+        let ends = self.owned.caps_mut().chain(&mut self.deadline);
+        ends.for_each(|end| *end = end.saturating_sub(jump));
         self.effects.extend(self.deadline.map(|deadline| Effect::Lease { deadline }));
         if self.deadline.is_some() || self.in_flight.is_some() {
             self.report_news(now);
@@ -42,40 +54,44 @@ impl MemberStateMachine {
         end.saturating_sub(self.jumped_in_flight)
     }
 
-    /// Whether the member owns nothing but what the newest assignment contains.
+    /// After a step: whether the member owns nothing but what the newest assignment contains.
     pub(super) fn is_settled(&self) -> bool {
-        self.owned
-            .iter()
-            .all(|(p, o)| o.state == Use::Active && self.assignment.get(p) == Some(&o.token))
+        self.owned.stopping().is_empty()
     }
 
     /// Ends the use of taken partitions at `at`, the deadline before this renewal (`safety.md`
     /// 14).
     pub(super) fn cap_taken_partitions(&mut self, r: &HeartbeatResponse, at: Nanos) {
         for p in partitions(&r.taken) {
-            let Some(o) = self.owned.get_mut(&p) else { continue };
-            if o.cap.is_some() || o.state == Use::Lost {
-                continue;
-            }
-            o.cap = Some(at);
-            self.effects.push_back(Effect::Cap((p, o.token), at));
+            self.effects.extend(self.owned.cap(p, at).map(|granted| Effect::Cap(granted, at)));
         }
     }
 
-    /// Loses the partitions that a response with a newer assignment does not list at all, even while
-    /// the member leaves. The response does not renew their lease (`safety.md` 9).
+    /// Whether a difference leads to an assignment of the size that the coordinator states.
+    pub(super) fn adds_up(&self, r: &HeartbeatResponse) -> bool {
+        let named = named_partitions(r);
+        let replaced = named.iter().filter(|p| self.assignment.contains_key(*p)).count();
+        let count = self.assignment.len() - replaced + grants(r).count();
+        r.granted.is_some() && r.assignment_count == Some(count as u64)
+    }
+
+    /// Loses the partitions that are neither in a newer assignment nor revoked, even while the
+    /// member leaves. The response does not renew their lease (`safety.md` 9).
     pub(super) fn lose_unlisted(&mut self, r: &HeartbeatResponse, now: Nanos) {
-        let listed: BTreeSet<Partition> = grants(r)
-            .map(|(p, _)| p)
-            .chain(partitions(&r.pending_revocation))
-            .chain(partitions(&r.taken))
-            .collect();
-        let unlisted: Vec<Granted> = self
-            .owned
-            .iter()
-            .filter(|(p, o)| o.state != Use::Lost && !listed.contains(*p))
-            .map(|(p, o)| (p.clone(), o.token))
-            .collect();
+        let named = named_partitions(r);
+        let doubtful: Vec<&Partition> = match r.assignment {
+            Some(_) => self.owned.partitions().collect(),
+            // A difference does not repeat the partitions that stay.
+            None => {
+                self.owned.stopping().iter().filter(|p| !self.assignment.contains_key(*p)).collect()
+            }
+        };
+        let in_use = |p: &Partition| match self.owned.get(p)? {
+            (_, Use::Lost) => None,
+            (token, _) => Some((p.clone(), token)),
+        };
+        let unlisted =
+            Vec::from_iter(doubtful.into_iter().filter(|p| !named.contains(*p)).filter_map(in_use));
         if !unlisted.is_empty() {
             self.lose(unlisted, StopReason::Taken, now);
         }
@@ -84,9 +100,17 @@ impl MemberStateMachine {
     /// Stores a newer assignment and starts to apply it.
     pub(super) fn take_assignment(&mut self, mut r: HeartbeatResponse, now: Nanos) {
         self.seen = r.assignment_revision;
-        self.values.complete(&mut r);
+        self.keys.complete(&mut r);
         self.take_upcoming(&r);
-        self.assignment = grants(&r).collect();
+        if r.assignment.is_some() {
+            self.doubts_assignment = false;
+            self.unsettled.extend(std::mem::take(&mut self.assignment).into_keys());
+        }
+        for p in named_partitions(&r) {
+            self.assignment.remove(&p);
+            self.unsettled.insert(p);
+        }
+        self.assignment.extend(grants(&r));
         self.statements.given_up.retain(|p, (token, _)| self.assignment.get(p) == Some(token));
         self.apply_assignment_step(now);
     }
@@ -95,66 +119,75 @@ impl MemberStateMachine {
     /// grants new ones. The assignment is applied when all revocations and losses are complete, or
     /// at once if the coordinator learns of each one separately.
     pub(super) fn apply_assignment_step(&mut self, now: Nanos) {
-        let assignment = std::mem::take(&mut self.assignment);
-        self.revoke_where(|p, o| o.state == Use::Active && assignment.get(p) != Some(&o.token));
-        let new: Vec<Granted> = assignment
-            .iter()
-            .filter(|(p, t)| !self.owned.contains_key(*p) && !self.statements.has_given_up(p, **t))
-            .map(|(p, t)| (p.clone(), *t))
-            .collect();
-        for (p, token) in &new {
-            let owned = OwnedPartition { token: *token, state: Use::Active, cap: None };
-            self.owned.insert(p.clone(), owned);
+        let unsettled = std::mem::take(&mut self.unsettled);
+        let (mut unwanted, mut new) = (Vec::new(), Vec::new());
+        for p in &unsettled {
+            match (self.owned.get(p), self.assignment.get(p).copied()) {
+                (Some((token, Use::Active)), wanted) if wanted != Some(token) => {
+                    unwanted.push((p.clone(), token));
+                }
+                (None, Some(token)) if !self.statements.has_given_up(p, token) => {
+                    new.push((p.clone(), token));
+                }
+                _ => {}
+            }
         }
-        if !new.is_empty() {
-            self.effects.push_back(Effect::Grant(new));
-        }
-        self.assignment = assignment;
-        self.start_preparations();
+        self.revoke(unwanted);
+        new.iter().for_each(|granted| self.owned.set(granted, Use::Active));
+        self.emit(Effect::Grant, new);
+        self.start_preparations(&unsettled);
         let is_settled = self.is_settled();
         if self.applied != self.seen && (is_settled || self.statements.are_accepted) {
             self.applied = self.seen;
             // A revocation is confirmed at once. Otherwise the next long poll names the revision.
             if is_settled && (self.is_revoking || self.in_flight.is_some()) {
                 self.report_news(now);
-            } else if is_settled {
+            } else {
                 self.due = now;
             }
         }
     }
 
-    /// Asks the listener to stop the partitions that `condition` selects.
-    pub(super) fn revoke_where(&mut self, condition: impl Fn(&Partition, &OwnedPartition) -> bool) {
-        let mut granted = Vec::new();
-        for (p, o) in &mut self.owned {
-            if condition(p, o) {
-                o.state = Use::Revoking;
-                granted.push((p.clone(), o.token));
-            }
-        }
-        if !granted.is_empty() {
-            self.effects.push_back(Effect::Revoke(granted));
-        }
+    /// Asks the listener to stop these active partitions.
+    pub(super) fn revoke(&mut self, granted: Vec<Granted>) {
+        granted.iter().for_each(|granted| self.owned.set(granted, Use::Revoking));
+        self.emit(Effect::Revoke, granted);
     }
 
-    /// Ends the use of the partitions at `at`.
+    /// Ends the use of these owned partitions at `at`.
     pub(super) fn lose(&mut self, granted: Vec<Granted>, reason: StopReason, at: Nanos) {
-        for (p, token) in &granted {
-            if let Some(o) = self.owned.get_mut(p).filter(|o| o.token == *token) {
-                o.state = Use::Lost;
-            }
-        }
+        granted.iter().for_each(|granted| self.owned.set(granted, Use::Lost));
         self.effects.push_back(Effect::Lose { granted, reason, at });
+    }
+
+    pub(super) fn emit<T>(&mut self, effect: fn(Vec<T>) -> Effect, items: Vec<T>) {
+        if !items.is_empty() {
+            self.effects.push_back(effect(items));
+        }
     }
 }
 
+/// The whole assignment of a response, or its new grants.
+pub(super) fn granted_topics(r: &HeartbeatResponse) -> &[AssignedTopic] {
+    r.assignment.as_deref().or(r.granted.as_deref()).unwrap_or_default()
+}
+
 fn grants(r: &HeartbeatResponse) -> impl Iterator<Item = Granted> + '_ {
-    r.assignment.iter().flatten().flat_map(|t| {
+    granted_topics(r).iter().flat_map(|t| {
         t.partitions.iter().map(|p| (Partition::new(t.topic.clone(), p.partition), p.token))
     })
 }
 
-pub(super) fn partitions(topics: &[TopicPartitions]) -> impl Iterator<Item = Partition> + '_ {
+/// The partitions that a response revokes or takes.
+pub(super) fn withdrawn(r: &HeartbeatResponse) -> impl Iterator<Item = Partition> + '_ {
+    partitions(&r.pending_revocation).chain(partitions(&r.taken))
+}
+
+fn named_partitions(r: &HeartbeatResponse) -> BTreeSet<Partition> {
+    grants(r).map(|(p, _)| p).chain(withdrawn(r)).collect()
+}
+
+fn partitions(topics: &[TopicPartitions]) -> impl Iterator<Item = Partition> + '_ {
     topics.iter().flat_map(|t| t.partitions.iter().map(|p| Partition::new(t.topic.clone(), *p)))
 }
 

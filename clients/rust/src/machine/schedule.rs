@@ -59,6 +59,10 @@ impl MemberStateMachine {
             hedged: wait_ms == 0 && at_risk && self.strain.may_hedge(),
             states,
             leaves: states && self.phase == Phase::Leaving && self.statements.works_until.is_some(),
+            differences: states
+                && self.statements.accepts_differences
+                && self.phase == Phase::Joined
+                && !self.doubts_assignment,
         };
         (self.in_flight, self.jumped_in_flight) = (Some(ticket), 0);
         let timeout_ms = self.usual_timeout_ms() * self.strain.factor();
@@ -84,7 +88,6 @@ impl MemberStateMachine {
 
     fn heartbeat_body(&self, ticket: HeartbeatTicket, timeout_ms: u64) -> HeartbeatRequest {
         let (c, joins) = (&self.config, self.epoch == 0);
-        // An idle member's heartbeat has the same size however many partitions it owns.
         let is_idle =
             ticket.is_long_poll() && !self.is_revoking && self.statements.given_up.is_empty();
         HeartbeatRequest {
@@ -96,7 +99,8 @@ impl MemberStateMachine {
             rebalance_timeout_ms: joins.then_some(c.rebalance_timeout_ms),
             subscribed_topics: joins.then(|| c.topics.clone()),
             assignor: c.assignor.clone().filter(|_| joins),
-            owned: (!is_idle).then(|| super::by_topic(self.owned.keys())),
+            // No revocation up to this revision concerns an active partition (`safety.md` 8).
+            owned: (!is_idle).then(|| super::by_topic(self.owned.stopping().iter())),
             assignment_revision: Some(ticket.revision),
             wait_ms: ticket.wait_ms,
             timeout_ms: Some(timeout_ms),
@@ -155,7 +159,7 @@ impl MemberStateMachine {
         self.failed_polls < FAILED_POLLS_MAX
             && self.long_poll_ms() > 0
             && self.applied == self.seen
-            && self.is_settled()
+            && (self.is_settled() || self.statements.are_accepted)
             && (!ticket.is_long_poll() || epoch_changed || waited_in_full)
     }
 

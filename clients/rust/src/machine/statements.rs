@@ -1,7 +1,7 @@
 //! What the member states about its partitions, to coordinators that accept it: that the process
 //! stops, which partitions it cannot work on, and each partition whose use has ended.
 
-use super::{Effect, HeartbeatTicket, MemberStateMachine, Phase, Use, assignment::partitions};
+use super::{Effect, HeartbeatTicket, MemberStateMachine, Phase, Use, assignment::withdrawn};
 use crate::{
     clock::{MS, Nanos},
     partition::{Granted, Partition},
@@ -18,6 +18,7 @@ pub(super) const REASON_CHARS: usize = 200;
 pub(super) struct Statements {
     /// Whether the last response accepts the fields.
     pub are_accepted: bool,
+    pub accepts_differences: bool,
     /// When the process ends at the latest. Set when the member leaves.
     pub works_until: Option<Nanos>,
     /// The coordinator knows that the member leaves.
@@ -27,11 +28,6 @@ pub(super) struct Statements {
 }
 
 impl Statements {
-    /// The coordinator does not accept them any more. What was given up is granted again.
-    pub fn stop(&mut self) {
-        self.are_accepted = false;
-        self.given_up.clear();
-    }
     pub fn has_given_up(&self, p: &Partition, token: u64) -> bool {
         self.given_up.get(p).is_some_and(|(given_up, _)| *given_up == token)
     }
@@ -45,6 +41,7 @@ impl Statements {
         let works_until = self.works_until.filter(|_| ticket.leaves);
         HeartbeatRequest {
             obeys_taken: ticket.states,
+            differences: ticket.differences,
             leaving_ms: works_until.map(|until| until.saturating_sub(ticket.sent_at) / MS),
             give_up: self.given_up.iter().filter(|_| ticket.states).map(give_up).collect(),
             ..HeartbeatRequest::default()
@@ -70,8 +67,7 @@ impl MemberStateMachine {
     /// partition. Then nothing changes.
     pub fn give_up(&mut self, granted: &Granted, reason: &str, ended: bool, now: Nanos) -> bool {
         let (p, token) = granted;
-        let is_used =
-            self.owned.get(p).is_some_and(|o| o.token == *token && o.state == Use::Active);
+        let is_used = self.owned.get(p) == Some((*token, Use::Active));
         if !self.statements.are_accepted || self.phase != Phase::Joined || !is_used {
             return false;
         }
@@ -80,9 +76,8 @@ impl MemberStateMachine {
         if ended {
             self.owned.remove(p);
             self.effects.push_back(Effect::Stop(vec![granted.clone()]));
-        } else if let Some(o) = self.owned.get_mut(p) {
-            o.state = Use::Revoking;
-            self.effects.push_back(Effect::Revoke(vec![granted.clone()]));
+        } else {
+            self.revoke(vec![granted.clone()]);
         }
         self.report_news(now);
         true
@@ -91,7 +86,13 @@ impl MemberStateMachine {
     /// Whether the grant is in the newest assignment, or is still being stopped.
     pub(crate) fn has_grant(&self, (p, token): &Granted) -> bool {
         self.assignment.get(p) == Some(token)
-            || self.owned.get(p).is_some_and(|o| o.token == *token)
+            || self.owned.get(p).is_some_and(|(owned, _)| owned == *token)
+    }
+
+    /// The coordinator does not accept statements any more. What was given up is granted again.
+    pub(super) fn stop_statements(&mut self) {
+        self.statements.are_accepted = false;
+        self.unsettled.extend(std::mem::take(&mut self.statements.given_up).into_keys());
     }
 
     /// Whether the last heartbeat has failed.
@@ -148,17 +149,17 @@ impl MemberStateMachine {
         const FIELDS: [RequestField; 3] =
             [RequestField::ObeysTaken, RequestField::LeavingMs, RequestField::GiveUp];
         if !FIELDS.iter().all(|field| r.accepts.contains(field)) {
-            self.statements.stop();
+            self.stop_statements();
             return false;
         }
         self.statements.are_accepted = true;
+        self.statements.accepts_differences = r.accepts.contains(&RequestField::Differences);
         if self.phase == Phase::Leaving {
             // The member starts nothing any more, so it has applied every assignment.
             self.seen = self.seen.max(r.assignment_revision);
             self.applied = self.seen;
             self.statements.says_that_it_leaves |= ticket.leaves;
         }
-        let mut awaited = partitions(&r.pending_revocation).chain(partitions(&r.taken));
-        awaited.any(|p| !self.owned.contains_key(&p))
+        withdrawn(r).any(|p| !self.owned.contains(&p))
     }
 }

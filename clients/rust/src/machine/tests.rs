@@ -71,6 +71,8 @@ fn ok(epoch: i32, revision: u64, assigned: &[(i32, u64)], pending: &[i32]) -> He
             topic_id: String::new(),
             partitions,
         }]),
+        granted: None,
+        assignment_count: None,
         pending_revocation: topic(pending),
         taken: vec![],
         waited_at_most_ms: 0,

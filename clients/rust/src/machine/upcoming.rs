@@ -1,13 +1,16 @@
 //! Warm hand-over: the partitions that the member prepares while others own them, and its own
 //! partitions that it keeps until others have prepared them.
 
-use super::{Effect, HeartbeatTicket, MemberStateMachine, Phase, Use, statements::REASON_CHARS};
+use super::{
+    Effect, HeartbeatTicket, MemberStateMachine, Phase, assignment::granted_topics,
+    statements::REASON_CHARS,
+};
 use crate::{
     clock::{MS, Nanos},
     partition::Partition,
 };
 use baton_api_types::{HeartbeatResponse, Prepared};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The reports in one heartbeat. The server refuses more than 1,000, or a body above 1 MiB.
 const REPORTS_MAX: usize = 400;
@@ -102,7 +105,7 @@ impl MemberStateMachine {
         let waits = now < until
             && self.phase == Phase::Joined
             && self.statements.are_accepted
-            && self.owned.values().any(|o| o.state == Use::Active);
+            && self.owned.has_active();
         if !waits {
             self.leave_within(works_until.saturating_sub(now) / MS, now);
         }
@@ -132,6 +135,7 @@ impl MemberStateMachine {
                     urgent.push(preparation.clone());
                 }
                 let (topic_id, has_started) = (t.topic_id.clone(), kept.is_some());
+                self.unsettled.extend((!has_started).then(|| partition.clone()));
                 self.upcoming
                     .entries
                     .insert(partition, Entry { preparation, topic_id, has_started });
@@ -145,11 +149,12 @@ impl MemberStateMachine {
         self.emit(Effect::Prepare, urgent);
     }
 
-    /// Starts the preparations of partitions that the member does not have.
-    pub(super) fn start_preparations(&mut self) {
+    /// Starts the preparations of these partitions, unless the member has them.
+    pub(super) fn start_preparations(&mut self, partitions: &BTreeSet<Partition>) {
         let mut started = Vec::new();
-        for (p, e) in &mut self.upcoming.entries {
-            if !e.has_started && !self.owned.contains_key(p) && !self.assignment.contains_key(p) {
+        for p in partitions {
+            let Some(e) = self.upcoming.entries.get_mut(p) else { continue };
+            if !e.has_started && !self.owned.contains(p) && !self.assignment.contains_key(p) {
                 e.has_started = true;
                 started.push(e.preparation.clone());
             }
@@ -172,12 +177,6 @@ impl MemberStateMachine {
             self.report_news(now);
         }
     }
-
-    fn emit<T>(&mut self, effect: fn(Vec<T>) -> Effect, items: Vec<T>) {
-        if !items.is_empty() {
-            self.effects.push_back(effect(items));
-        }
-    }
 }
 
 impl Entry {
@@ -198,7 +197,7 @@ fn take_granted(
     if entries.is_empty() {
         return granted;
     }
-    for t in r.assignment.iter().flatten() {
+    for t in granted_topics(r) {
         for x in &t.partitions {
             let p = Partition::new(t.topic.clone(), x.partition);
             let entry = remove_if(entries, &p, |e| e.is_for(&t.topic_id, &x.key, &x.value));

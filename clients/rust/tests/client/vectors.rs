@@ -24,6 +24,7 @@ fn recorded_steps_are_up_to_date() {
         ("member-partitions", Statements),
         ("member-upcoming", Upcoming),
         ("member-values", Values),
+        ("member-differences", Differences),
     ] {
         let recorded = recorded(name);
         assert!(recorded.len() >= 40, "{name} has {} walks", recorded.len());
