@@ -12,8 +12,16 @@ from baton_client._upcoming import Discard, Prepare, Use
 
 VECTORS = Path(__file__).parents[2] / "vectors"
 # With a coordinator that does not accept statements about partitions, with one that does, and with
-# one that also asks for preparations. The last file has every error in every state.
-FILES = ["member", "member-partitions", "member-upcoming", "member-values", "member-errors"]
+# one that also asks for preparations, sends values, or sends differences. The last file has every
+# error in every state.
+FILES = [
+    "member",
+    "member-partitions",
+    "member-upcoming",
+    "member-values",
+    "member-differences",
+    "member-errors",
+]
 
 
 def plain(effect):
@@ -105,7 +113,7 @@ def test_steps_are_equal(walk):
                 beat["body"] = {"predecessor_dead": False, "wait_ms": 0} | beat["body"]
         effects = machine.take_effects()
         grants = [g for effect in effects if isinstance(effect, m.Grant) for g in effect.granted]
-        values = [value for g in grants if (value := machine.values.get(g))]
+        values = [value for g in grants if (value := machine.assignment.key_of(g).value)]
         assert values == step.get("values", []), f"step {number}"
         got = (
             sent,

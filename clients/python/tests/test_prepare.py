@@ -171,7 +171,7 @@ def test_moves_go_first_and_many_entries_take_linear_time(
     topic = {"topic": "t", "topic_id": "", "partitions": items}
     preparations, began = Preparations(), time.process_time()
     preparations.take({"assignment": [], "upcoming": [topic]}, True)
-    preparer.on_prepare(preparations.start((), ())[0].preparations)
+    preparer.on_prepare(preparations.start(set(preparations.waiting), (), ())[0].preparations)
     preparer.on_prepare([Preparation(("t", size - 1), 1, None, False, None)])
     order = []
     while begun:

@@ -14,7 +14,7 @@ from urllib.parse import quote, urlencode
 from . import _clock, _native
 from ._access import Access
 from ._errors import Lost, NoAnswer, Refused
-from ._guard import KEYS_TOPIC, Guard
+from ._guard import Guard
 from ._heartbeat_log import HeartbeatLog
 from ._http import Client
 from ._log import names, printable
@@ -49,7 +49,8 @@ LATE_SECONDS = 0.2
 # Once starved, it keeps handlers paused for some short turns: a heartbeat needs the GIL many times.
 CATCH_UP_TURNS = 10
 CATCH_UP_SECONDS = 0.01
-# Confirming releases costs time for every owned partition, so a large member does it less often.
+# A heartbeat lists all partitions that are stopping or stalled. So the next confirmation waits this
+# long for each of them, and takes along what happens meanwhile.
 CONFIRM_SECONDS_PER_PARTITION = 50e-6
 # Partitions that one heartbeat gives up. With their reasons, more could exceed the limit of a body.
 GIVE_UP_MAX = 400
@@ -104,10 +105,8 @@ class LeaseKeeper:
         self.is_leave_accepted = False
         self.guards: dict[Partition, Guard] = {}
         self.guards_by_key: dict[str, Guard] = {}
-        # The state machine knows keys only as partitions. These two have the rest: the fields that
-        # each join has in addition, and the names in the newest assignment.
+        # What each join has in addition to the state machine's fields.
         self._join_fields = join_fields
-        self._key_names: dict[Granted, str] = {}
         self._listener = listener
         self._stall_timeout = stall_timeout
         self._mailbox, self._poller = _native.Mailbox(), _native.Poller()
@@ -297,7 +296,6 @@ class LeaseKeeper:
         now = _clock.now()
         if now < self._confirm_at or not self._has_news():
             return
-        self._confirm_at = _clock.after(len(self.guards) * CONFIRM_SECONDS_PER_PARTITION)
         for guard in list(self._given_up):
             if self._machine.given_up_count >= GIVE_UP_MAX:
                 break
@@ -318,6 +316,8 @@ class LeaseKeeper:
             # Report both; the machine ignores partitions in the other state.
             self._machine.callback_finished("revoke", finished, now)
             self._machine.callback_finished("lost", finished, now)
+        listed = self._machine.stopping_count + self._stalls.count
+        self._confirm_at = _clock.after(listed * CONFIRM_SECONDS_PER_PARTITION)
 
     def _drop_expired(self, guard: Guard) -> None:
         """A guard saw the lease expire. A renewal that has arrived just then does not count."""
@@ -359,7 +359,6 @@ class LeaseKeeper:
             self._log.report_success(response)
             self._note_jumps()
             self._machine.handle_response(number, response.body, _clock.now())
-            self._note_key_names(response.body)
             accepts = response.body.get("accepts") or ()
             self._stalls.is_accepted = "stalled" in accepts
             if "load" in accepts:
@@ -401,17 +400,6 @@ class LeaseKeeper:
     def _load_field(self) -> Json:
         report = self._meter.report(self.guards.values(), self.has_own_load, _clock.now())
         return {} if report is None else {"load": report}
-
-    def _note_key_names(self, response: Json) -> None:
-        """Remembers the key names of the accepted assignment, whose grants may start later."""
-        assignment = response.get("assignment")
-        if assignment is not None and response["assignment_revision"] == self._machine.seen:
-            self._key_names = {
-                ((KEYS_TOPIC, granted["partition"]), granted["token"]): granted["key"]
-                for topic in assignment
-                if topic["topic"] == KEYS_TOPIC
-                for granted in topic["partitions"]
-            }
 
     async def _send_leave(self) -> None:
         if self._http.identity.needs_survey():
@@ -455,11 +443,8 @@ class LeaseKeeper:
             self.deadline = effect.deadline + self._machine.jumps
             self._held_until = effect.deadline
         elif isinstance(effect, Grant):
-            keys, values = self._key_names, self._machine.values
-            new = {
-                p: Guard(self, *p, token, keys.get((p, token)), values.get((p, token)))
-                for p, token in effect.granted
-            }
+            key_of = self._machine.assignment.key_of
+            new = {p: Guard(self, *p, token, *key_of((p, token))) for p, token in effect.granted}
             self.guards.update(new)
             self._stalls.note_grants(new.values())
             self.guards_by_key.update((g.key, g) for g in new.values() if g.key is not None)

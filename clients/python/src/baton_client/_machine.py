@@ -2,16 +2,20 @@
 
 It does the same as the state machine of the Rust client, step by step. `tests/test_machine.py`
 replays recorded steps of that one. Times are nanoseconds of `_clock`.
+
+A step visits only the partitions that a response or a callback names, so its cost does not grow
+with the assignment.
 """
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from ._assignment import Assignment, by_topic, is_whole, partitions_of, withdrawn
 from ._clock import MS
+from ._holdings import Holdings
 from ._strain import Strain, is_overload
 from ._upcoming import PreparationId, Preparations, UpcomingEffect
-from ._values import Values
 
 RETRY_MIN_MS = 50
 RETRY_MAX_MS = 1_000
@@ -143,6 +147,8 @@ class Ticket:
     # Whether it has statements, and whether it says that the member leaves.
     states: bool
     leaves: bool
+    # Whether its response may list only the grants since `revision`.
+    differences: bool
 
 
 @dataclass(frozen=True)
@@ -155,12 +161,6 @@ class Heartbeat:
     # Send it to further nodes if the first one does not answer soon.
     hedged: bool
     body: Json
-
-
-@dataclass
-class _Owned:
-    token: int
-    state: Literal["active", "revoking", "lost"] = "active"
 
 
 @dataclass(frozen=True)
@@ -190,10 +190,10 @@ class Machine:
     _epoch: int = 0
     # Revision of the newest assignment that is completely carried out.
     _applied: int = 0
-    _assignment: dict[Partition, int] = field(default_factory=dict)
-    _owned: dict[Partition, _Owned] = field(default_factory=dict)
-    # The partitions that have a cap and are not lost yet, so that a tick need not look at all.
-    _caps: dict[Partition, int] = field(default_factory=dict)
+    assignment: Assignment = field(default_factory=Assignment)
+    _owned: Holdings = field(default_factory=Holdings)
+    # The partitions that the next step may have to revoke, grant or prepare.
+    _unsettled: set[Partition] = field(default_factory=set)
     _deadline: int | None = None
     _interval_ms: int = 1_000
     _lease_ms: int = 0
@@ -210,13 +210,13 @@ class Machine:
     _is_revoking: bool = False
     # Whether the last response accepts statements.
     _can_state: bool = False
+    _accepts_differences: bool = False
     # When the process ends at the latest. Set when the member leaves.
     _works_until: int | None = None
     _has_said_that_it_leaves: bool = False
     # The grants that the member has given up, with the reasons. It never starts them again.
     _given_up: dict[Partition, tuple[int, str]] = field(default_factory=dict)
     _preparations: Preparations = field(default_factory=Preparations)
-    values: Values = field(default_factory=Values)
     _hand_over: _HandOver | None = None
     _rejoin_after_ms: int = 0
     _effects: list[Effect] = field(default_factory=list)
@@ -234,6 +234,11 @@ class Machine:
         """How many partitions the next heartbeat gives up."""
         return len(self._given_up)
 
+    @property
+    def stopping_count(self) -> int:
+        """How many partitions the program has yet to stop."""
+        return len(self._owned.stopping)
+
     def can_leave(self) -> bool:
         """Whether the member has stopped all partitions, so that the leave can be sent.
 
@@ -250,8 +255,7 @@ class Machine:
     def has_grant(self, granted: Granted) -> bool:
         """Whether the grant is in the newest assignment, or is still being stopped."""
         partition, token = granted
-        owned = self._owned.get(partition)
-        return token in (self._assignment.get(partition), owned and owned.token)
+        return token in (self.assignment.tokens.get(partition), self._owned.get(partition)[0])
 
     @property
     def is_cut_off(self) -> bool:
@@ -275,7 +279,7 @@ class Machine:
         if (jump := total - self.jumps) <= 0:
             return
         self.jumps = total
-        self._caps = {partition: cap - jump for partition, cap in self._caps.items()}
+        self._owned.shorten_caps(jump)
         if self._deadline is not None:
             self._deadline -= jump
             self._report_news(now)
@@ -287,9 +291,7 @@ class Machine:
 
     def next_wakeup(self) -> int | None:
         """When `tick` or `next_heartbeat` has something to do."""
-        times = list(self._caps.values())
-        if self._deadline is not None:
-            times.append(self._deadline)
+        times = [end for end in (self._owned.first_cap, self._deadline) if end is not None]
         if self._hand_over is not None:
             times.append(self._hand_over.until)
         if self.in_flight is None and self._should_heartbeat():
@@ -300,8 +302,8 @@ class Machine:
         """Does what is due: the end of the lease, of capped partitions and of a hand-over."""
         if self._deadline is not None and now >= self._deadline:
             self._lose_all("lapsed", self._deadline, now, 0)
-        for partition, cap in sorted(item for item in self._caps.items() if now >= item[1]):
-            self._lose([(partition, self._owned[partition].token)], "taken", cap)
+        for granted, cap in self._owned.expired_caps(now):
+            self._lose([granted], "taken", cap)
         self._continue_hand_over(now)
 
     def expire(self, now: int) -> None:
@@ -334,6 +336,7 @@ class Machine:
             hedged=wait_ms == 0 and at_risk and self._strain.may_hedge(),
             states=states,
             leaves=states and self._phase == "leaving" and self._works_until is not None,
+            differences=states and self._wants_differences(),
         )
         self.in_flight = ticket
         timeout_ms = self._usual_timeout_ms() * self._strain.factor()
@@ -376,9 +379,9 @@ class Machine:
         state = "revoking" if callback == "revoke" else "lost"
         stopped = []
         for partition, token in granted:
-            owned = self._owned.get(partition)
-            if owned is not None and owned.token == token and owned.state == state:
-                self._release(partition)
+            if self._owned.get(partition) == (token, state):
+                self._owned.remove(partition)
+                self._unsettled.add(partition)
                 stopped.append((partition, token))
         if callback == "revoke" and stopped:
             self._effects.append(Stop(stopped))
@@ -393,9 +396,9 @@ class Machine:
         self._phase = "leaving"
         self._hand_over = None
         self._effects += self._preparations.discard_all()
-        self._assignment = {}
+        self.assignment.tokens.clear()
         self._given_up = {}
-        self._revoke_where(lambda _, owned: owned.state == "active")
+        self._revoke(self._owned.select(self._owned, "active"))
 
     def leave_within(self, ms: int, now: int) -> None:
         """Like `leave`. Also tells the coordinator how long the process can still work. The member
@@ -428,17 +431,15 @@ class Machine:
         partition. Then nothing changes.
         """
         partition, token = granted
-        owned = self._owned.get(partition)
-        is_used = owned is not None and owned.token == token and owned.state == "active"
+        is_used = self._owned.get(partition) == (token, "active")
         if not self._can_state or self._phase != "joined" or not is_used:
             return False
         self._given_up[partition] = (token, reason[:REASON_CHARS])
         if ended:
-            self._release(partition)
+            self._owned.remove(partition)
             self._effects.append(Stop([granted]))
         else:
-            self._owned[partition].state = "revoking"
-            self._effects.append(Revoke([granted]))
+            self._revoke([granted])
         self._report_news(now)
         return True
 
@@ -448,13 +449,13 @@ class Machine:
             now < self._hand_over.until
             and self._phase == "joined"
             and self._can_state
-            and any(owned.state == "active" for owned in self._owned.values())
+            and self._owned.has_active
         ):
             self.leave_within(max(self._hand_over.works_until - now, 0) // MS, now)
 
-    def _release(self, partition: Partition) -> None:
-        del self._owned[partition]
-        self._caps.pop(partition, None)
+    def _wants_differences(self) -> bool:
+        is_current = self._phase == "joined" and not self.assignment.is_in_doubt
+        return self._accepts_differences and is_current
 
     def _report_news(self, now: int) -> None:
         """The coordinator has to know something. The next heartbeat is due now, and replaces a long
@@ -483,6 +484,7 @@ class Machine:
     def _stop_statements(self) -> None:
         """The coordinator does not accept them any more. What was given up is granted again."""
         self._can_state = False
+        self._unsettled.update(self._given_up)
         self._given_up = {}
 
     def _note_accepted_fields(self, ticket: Ticket, response: Json) -> bool:
@@ -492,12 +494,12 @@ class Machine:
             self._stop_statements()
             return False
         self._can_state = True
+        self._accepts_differences = "differences" in response["accepts"]
         if self._phase == "leaving":
             # The member starts nothing any more, so it has applied every assignment.
             self.seen = self._applied = max(self.seen, response["assignment_revision"])
             self._has_said_that_it_leaves |= ticket.leaves
-        awaited = _partitions([*response["pending_revocation"], *response["taken"]])
-        return any(partition not in self._owned for partition in awaited)
+        return any(partition not in self._owned for partition in withdrawn(response))
 
     def _answered(self, number: int, now: int) -> Ticket | None:
         self.tick(now)
@@ -511,7 +513,11 @@ class Machine:
         # The lease counts from the time at which the heartbeat was sent, and so do jumps.
         deadline = ticket.sent_at - (self.jumps - ticket.jumps) + response["lease_ms"] * MS
         is_newer = response["assignment_revision"] > self.seen
-        if now >= deadline or (is_newer and response.get("assignment") is None):
+        if now >= deadline:
+            return self._schedule_retry(now, None)
+        is_partial = is_newer and not is_whole(response)
+        if is_partial and not (ticket.differences and self.assignment.adds_up(response)):
+            self.assignment.is_in_doubt = True
             return self._schedule_retry(now, None)
         self._failures = 0
         self._interval_ms = max(response["heartbeat_interval_ms"], 1)
@@ -595,13 +601,11 @@ class Machine:
         self._epoch = 0
         self._deadline = None
         self._unconfirmed = False
-        self._assignment = {}
+        self.assignment.tokens.clear()
         self._given_up = {}
         self._effects += self._preparations.discard_all()
         self._rejoin_after_ms = rejoin_after_ms
-        granted = [(p, o.token) for p, o in sorted(self._owned.items()) if o.state != "lost"]
-        if granted:
-            self._lose(granted, reason, at)
+        self._lose(self._owned.select(self._owned, "active", "revoking"), reason, at)
         if self._phase != "leaving":
             self._phase = "losing"
             if not self._owned:
@@ -618,86 +622,67 @@ class Machine:
         self._effects.append(IncarnationChanged(self.config.member_id, self.incarnation))
 
     def _cap_taken(self, response: Json, at: int) -> None:
-        for partition in _partitions(response["taken"]):
-            owned = self._owned.get(partition)
-            if owned is not None and partition not in self._caps and owned.state != "lost":
-                self._caps[partition] = at
-                self._effects.append(Cap((partition, owned.token), at))
+        for partition in partitions_of(response["taken"]):
+            if granted := self._owned.add_cap(partition, at):
+                self._effects.append(Cap(granted, at))
 
     def _lose_unlisted(self, response: Json, now: int) -> None:
-        """Loses what a newer assignment's response does not list, even while the member leaves."""
-        listed = set(_tokens(response))
-        listed.update(_partitions(response["taken"]))
-        listed.update(_partitions(response["pending_revocation"]))
-        unlisted = [
-            (partition, owned.token)
-            for partition, owned in sorted(self._owned.items())
-            if owned.state != "lost" and partition not in listed
-        ]
-        if unlisted:
-            self._lose(unlisted, "taken", now)
+        """Loses what is neither in a newer assignment nor revoked, even while the member leaves."""
+        doubtful = self._owned if is_whole(response) else self._owned.stopping
+        unlisted = self.assignment.unlisted(response, doubtful)
+        self._lose(self._owned.select(unlisted, "active", "revoking"), "taken", now)
 
     def _take_assignment(self, response: Json) -> None:
         """Stores a newer assignment."""
         self.seen = response["assignment_revision"]
-        self.values.complete(response)
+        self._unsettled |= self.assignment.take(response)
         self._effects += self._preparations.take(response, self._hand_over is None)
-        self._assignment = _tokens(response)
+        self._unsettled.update(self._preparations.waiting)
         self._given_up = {
             partition: (token, reason)
             for partition, (token, reason) in self._given_up.items()
-            if self._assignment.get(partition) == token
+            if self.assignment.tokens.get(partition) == token
         }
 
     def _apply_assignment_step(self, now: int) -> None:
         """Revokes what is not in the newest assignment, and grants what is new in it."""
-        self._revoke_where(
-            lambda p, owned: owned.state == "active" and self._assignment.get(p) != owned.token
-        )
-        new = [
-            (p, token)
-            for p, token in sorted(self._assignment.items())
-            if p not in self._owned and not self._has_given_up(p, token)
-        ]
-        for partition, token in new:
-            self._owned[partition] = _Owned(token)
+        unsettled, self._unsettled = self._unsettled, set()
+        tokens, unwanted, new = self.assignment.tokens, [], []
+        for partition in unsettled:
+            (token, state), wanted = self._owned.get(partition), tokens.get(partition)
+            if token is None:
+                if wanted is not None and not self._has_given_up(partition, wanted):
+                    new.append((partition, wanted))
+            elif state == "active" and token != wanted:
+                unwanted.append((partition, token))
+        self._revoke(sorted(unwanted))
         if new:
-            self._effects.append(Grant(new))
-        self._effects += self._preparations.start(self._owned, self._assignment)
+            self._owned.set_state(new, "active")
+            self._effects.append(Grant(sorted(new)))
+        self._effects += self._preparations.start(unsettled, self._owned, tokens)
         # An assignment is applied when all revocations and losses are complete, or at once if the
         # coordinator learns of each of them alone.
-        is_settled = self._is_settled()
+        is_settled = not self._owned.stopping
         if self._applied != self.seen and (is_settled or self._can_state):
             self._applied = self.seen
             # A revocation is confirmed at once. Otherwise the next long poll names the revision.
             if is_settled and (self._is_revoking or self.in_flight is not None):
                 self._report_news(now)
-            elif is_settled:
+            else:
                 self._due = now
 
     def _has_given_up(self, partition: Partition, token: int) -> bool:
         return partition in self._given_up and self._given_up[partition][0] == token
 
-    def _is_settled(self) -> bool:
-        return all(
-            owned.state == "active" and self._assignment.get(p) == owned.token
-            for p, owned in self._owned.items()
-        )
-
-    def _revoke_where(self, condition: Callable[[Partition, _Owned], bool]) -> None:
-        granted = []
-        for partition, owned in sorted(self._owned.items()):
-            if condition(partition, owned):
-                owned.state = "revoking"
-                granted.append((partition, owned.token))
+    def _revoke(self, granted: list[Granted]) -> None:
         if granted:
+            self._owned.set_state(granted, "revoking")
             self._effects.append(Revoke(granted))
 
     def _lose(self, granted: list[Granted], reason: str, at: int) -> None:
-        for partition, _ in granted:
-            self._owned[partition].state = "lost"
-            self._caps.pop(partition, None)
-        self._effects.append(Lose(granted, reason, at))
+        if granted:
+            self._owned.set_state(granted, "lost")
+            self._effects.append(Lose(granted, reason, at))
 
     def _statements(self, ticket: Ticket) -> Json:
         """Optional fields, which are sent only if the node lists them in `accepts`."""
@@ -707,6 +692,8 @@ class Machine:
         if not ticket.states:
             return fields
         fields["obeys_taken"] = True
+        if ticket.differences:
+            fields["differences"] = True
         if self._hand_over is not None:
             fields["handing_over"] = True
         if ticket.leaves and self._works_until is not None:
@@ -727,13 +714,10 @@ class Machine:
             "wait_ms": ticket.wait_ms,
             "timeout_ms": timeout_ms,
         }
-        # An idle member's heartbeat has the same size however many partitions it owns.
         is_idle = ticket.wait_ms > 0 and not self._is_revoking and not self._given_up
         if not is_idle:
-            owned: dict[str, list[int]] = {}
-            for topic, number in sorted(self._owned):
-                owned.setdefault(topic, []).append(number)
-            body["owned"] = [{"topic": t, "partitions": numbers} for t, numbers in owned.items()]
+            # No revocation up to this revision concerns an active partition.
+            body["owned"] = by_topic(self._owned.stopping)
         if joins:
             body["predecessor_dead"] = config.predecessor_dead
             body["rebalance_timeout_ms"] = config.rebalance_timeout_ms
@@ -787,7 +771,7 @@ class Machine:
             self._failed_polls < FAILED_POLLS_MAX
             and self._long_poll_ms() > 0
             and self._applied == self.seen
-            and self._is_settled()
+            and (self._can_state or not self._owned.stopping)
             and (ticket.wait_ms == 0 or epoch_changed or waited)
         )
 
@@ -818,16 +802,3 @@ class Machine:
 
     def _random(self, limit: int) -> int:
         return self.entropy() % max(limit, 1)
-
-
-def _tokens(response: Json) -> dict[Partition, int]:
-    """The fencing token of each partition in a response's assignment."""
-    return {
-        (topic["topic"], partition["partition"]): partition["token"]
-        for topic in response["assignment"]
-        for partition in topic["partitions"]
-    }
-
-
-def _partitions(topics: Iterable[Json]) -> list[Partition]:
-    return [(topic["topic"], number) for topic in topics for number in topic["partitions"]]

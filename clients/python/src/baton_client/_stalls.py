@@ -46,6 +46,11 @@ class Stalls:
         self._warm: set[Partition] = set()
         self._next_hurry = self._next_sweep = 0
 
+    @property
+    def count(self) -> int:
+        """How many partitions the next report has to look at."""
+        return len(self._current)
+
     def note_prepared(self, preparation: PreparationId) -> None:
         self._prepared[preparation[0]] = preparation[1]
 

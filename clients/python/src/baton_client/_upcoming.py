@@ -1,9 +1,11 @@
 """The part of the state machine that knows which partitions the member prepares."""
 
 import heapq
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from ._assignment import granted_topics
 
 if TYPE_CHECKING:
     from ._machine import Json, Partition
@@ -86,6 +88,10 @@ class Preparations:
     def has_reports(self) -> bool:
         return bool(self._reports)
 
+    @property
+    def waiting(self) -> Iterable[Partition]:
+        return self._waiting
+
     def take(self, response: Json, accepts_new: bool) -> list[UpcomingEffect]:
         """Takes a response with a newer assignment, before its grants are applied."""
         old, self._started, self._waiting = self._started, {}, {}
@@ -119,9 +125,11 @@ class Preparations:
             effects.append(Prepare(sorted(urgent, key=lambda x: x.partition)))
         return effects
 
-    def start(self, owned: Container[Partition], assigned: Container[Partition]) -> list[Prepare]:
-        """Starts the preparations of partitions that the member does not have."""
-        free = sorted(p for p in self._waiting if p not in owned and p not in assigned)
+    def start(
+        self, among: set[Partition], owned: Container[Partition], assigned: Container[Partition]
+    ) -> list[Prepare]:
+        """Starts the preparations of these partitions, unless the member has them."""
+        free = sorted(p for p in among if p in self._waiting and not (p in owned or p in assigned))
         for partition in free:
             self._started[partition] = self._waiting.pop(partition)
         return [Prepare([self._started[p].preparation for p in free])] if free else []
@@ -164,7 +172,7 @@ class Preparations:
 def _take_granted(entries: dict[Partition, _Entry], response: Json) -> dict[Partition, _Entry]:
     """Removes and returns the entries whose partitions the response grants."""
     granted = {}
-    for topic in response["assignment"] if entries else ():
+    for topic in granted_topics(response) if entries else ():
         for item in topic["partitions"]:
             partition = topic["topic"], item["partition"]
             if partition in entries and entries[partition].is_for(topic, item):
