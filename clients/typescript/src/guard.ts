@@ -26,6 +26,8 @@ export interface Owner {
   committedWithMetadata?(guard: Guard, timeout: number): Promise<CommittedOffset | undefined>;
   addLoad?(guard: Guard, n: number): void;
   warn?(text: string): void;
+  /** The guard has found that its time is over. @internal */
+  noteExpiry?(guard: Guard): void;
 }
 
 /**
@@ -165,7 +167,10 @@ export class Guard {
   }
 
   #isValid(): boolean {
-    this.hasExpired ||= leaseNow() + STEP >= this.#owner.endOf(this);
+    if (!this.hasExpired && leaseNow() + STEP >= this.#owner.endOf(this)) {
+      this.hasExpired = true;
+      this.#owner.noteExpiry?.(this);
+    }
     return !this.hasExpired;
   }
 }

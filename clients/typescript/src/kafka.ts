@@ -118,6 +118,7 @@ class Consumption {
       this.#fail(kafkaError('the Kafka consumer failed', error));
     });
     const progress = setInterval(() => {
+      if (!this.options.progressTimeout) return;
       if (this.#hasHandled || !this.#isHandling) for (const guard of this.#guards) guard.progress();
       this.#hasHandled = false;
     }, PROGRESS_MS).unref();

@@ -2,10 +2,14 @@
 //
 // It does the same as the state machine of the Rust client, step by step. `test/machine.test.js`
 // replays recorded steps of that one. Times are milliseconds of `clock.ts`.
-import { compare, key, REASON_CHARS } from './machine/partition.js';
+//
+// A step visits only the partitions that a response or a callback names, so its cost does not grow
+// with the assignment.
+import { Assignment, byTopic, grantedTopics, namesOf, withdrawn } from './machine/assignment.js';
+import { Holdings } from './machine/holdings.js';
+import { compare, keyOf, REASON_CHARS } from './machine/partition.js';
 import { UpcomingPartitions } from './machine/upcoming.js';
 import type { Preparation, PreparationId, UpcomingTopic } from './machine/upcoming.js';
-import { Values } from './machine/values.js';
 import { isOverload, Strain } from './strain.js';
 
 const RETRY_MIN = 50;
@@ -78,7 +82,7 @@ export interface Topic {
   topic: string;
   partitions: number[];
 }
-interface AssignedTopic {
+export interface AssignedTopic {
   topic: string;
   topic_id: string;
   partitions: { partition: number; token: number; key?: string; value?: string }[];
@@ -89,6 +93,9 @@ export interface Response {
   lease_ms: number;
   assignment_revision: number;
   assignment: AssignedTopic[] | null;
+  /** Instead of `assignment`: the grants since the request's revision, and the resulting size. */
+  granted?: AssignedTopic[];
+  assignment_count?: number;
   upcoming?: UpcomingTopic[];
   pending_revocation: Topic[];
   taken: Topic[];
@@ -118,6 +125,8 @@ interface Ticket {
   /** Whether it has statements, and whether it says that the member leaves. */
   states: boolean;
   leaves: boolean;
+  /** Whether its response may list only the grants since `revision`. */
+  differences: boolean;
 }
 export interface Heartbeat {
   ticket: number;
@@ -126,13 +135,6 @@ export interface Heartbeat {
   /** Send it to further nodes if the first one does not answer soon. */
   hedged: boolean;
   body: Record<string, unknown>;
-}
-interface Owned {
-  topic: string;
-  partition: number;
-  token: number;
-  state: 'active' | 'revoking' | 'lost';
-  cap?: number;
 }
 
 /** A member of a group. `entropy` returns random numbers below 2^128. */
@@ -145,8 +147,10 @@ export class Machine {
   #epoch = 0;
   /** Revision of the newest assignment that is completely carried out. */
   #applied = 0;
-  #assignment = new Map<string, Granted>();
-  #owned = new Map<string, Owned>();
+  readonly assignment = new Assignment();
+  readonly #owned = new Holdings();
+  /** The partitions that the next step may have to revoke, grant or prepare. */
+  #unsettled = new Set<string>();
   #deadline: number | undefined;
   #jumps = 0;
   #interval = 1_000;
@@ -165,6 +169,7 @@ export class Machine {
   #isRevoking = false;
   /** Whether the last response accepts statements. */
   #canState = false;
+  #acceptsDifferences = false;
   /** When the process ends at the latest. Set when the member leaves. */
   #worksUntil: number | undefined;
   #hasSaidThatItLeaves = false;
@@ -173,7 +178,6 @@ export class Machine {
   #rejoinAfter = 0;
   readonly #effects: Effect[] = [];
   readonly #upcoming = new UpcomingPartitions(this.#effects);
-  readonly values = new Values();
   /** The member stops. It waits for its successors `until`, and can work `worksUntil`. */
   #handOver: { until: number; worksUntil: number } | undefined;
 
@@ -204,6 +208,11 @@ export class Machine {
     return this.#givenUp.size;
   }
 
+  /** How many partitions the program has yet to stop. */
+  get stoppingCount(): number {
+    return this.#owned.stopping.size;
+  }
+
   /**
    * The sum of the wall clock's jumps that is accounted for. The time of an effect plus this sum is
    * a time of the lease clock.
@@ -220,9 +229,7 @@ export class Machine {
     const jump = total - this.#jumps;
     if (jump <= 0) return;
     this.#jumps = total;
-    for (const owned of this.#owned.values()) {
-      if (owned.cap !== undefined) owned.cap -= jump;
-    }
+    this.#owned.shortenCaps(jump);
     if (this.#deadline === undefined) return;
     this.#deadline -= jump;
     this.#reportNews(now);
@@ -235,11 +242,8 @@ export class Machine {
   /** When `tick` or `nextHeartbeat` has something to do. */
   nextWakeup(): number {
     const due = !this.#inFlight && this.#shouldHeartbeat() ? this.#due : Infinity;
-    let next = Math.min(due, this.#deadline ?? Infinity, this.#handOver?.until ?? Infinity);
-    for (const { state, cap } of this.#owned.values()) {
-      if (state !== 'lost' && cap !== undefined) next = Math.min(next, cap);
-    }
-    return next;
+    const end = Math.min(this.#deadline ?? Infinity, this.#owned.firstCap);
+    return Math.min(due, end, this.#handOver?.until ?? Infinity);
   }
 
   /** Does what is due: the expiry of the lease, the caps, and the end of a hand-over. */
@@ -247,9 +251,7 @@ export class Machine {
     if (this.#deadline !== undefined && now >= this.#deadline) {
       this.#loseAll('lapsed', this.#deadline, now, 0);
     }
-    const isOver = (owned: Owned): boolean =>
-      owned.state !== 'lost' && owned.cap !== undefined && now >= owned.cap;
-    for (const owned of this.#sorted(isOver)) this.#lose([owned], 'taken', owned.cap ?? now);
+    for (const { granted, at } of this.#owned.expiredCaps(now)) this.#lose([granted], 'taken', at);
     this.#continueHandOver(now);
   }
 
@@ -276,6 +278,7 @@ export class Machine {
       hedged: wait === 0 && atRisk && this.#strain.mayHedge,
       states,
       leaves: states && this.#phase === 'leaving' && this.#worksUntil !== undefined,
+      differences: states && this.#wantsDifferences(),
     };
     this.#inFlight = ticket;
     const timeout = this.#usualTimeout() * this.#strain.factor;
@@ -315,11 +318,10 @@ export class Machine {
     const state = callback === 'revoke' ? 'revoking' : 'lost';
     const stopped: Granted[] = [];
     for (const item of granted) {
-      const owned = this.#owned.get(key(item[0], item[1]));
-      if (owned?.token === item[2] && owned.state === state) {
-        this.#owned.delete(key(item[0], item[1]));
-        stopped.push(item);
-      }
+      if (this.#owned.stateOf(item) !== state) continue;
+      this.#owned.remove(keyOf(item));
+      this.#unsettled.add(keyOf(item));
+      stopped.push(item);
     }
     if (callback === 'revoke' && stopped.length > 0) this.#effects.push(['stop', stopped]);
     this.#confirmStopped(stopped.length > 0, now);
@@ -332,9 +334,9 @@ export class Machine {
     this.#phase = 'leaving';
     this.#handOver = undefined;
     this.#upcoming.discard();
-    this.#assignment.clear();
+    this.assignment.grants.clear();
     this.#givenUp.clear();
-    this.#revokeWhere((owned) => owned.state === 'active');
+    this.#revoke(this.#owned.select(['active']));
   }
 
   /**
@@ -366,9 +368,8 @@ export class Machine {
   }
 
   /** Whether the grant is in the newest assignment, or is still being stopped. */
-  hasGrant([topic, partition, token]: Granted): boolean {
-    const name = key(topic, partition);
-    return this.#assignment.get(name)?.[2] === token || this.#owned.get(name)?.token === token;
+  hasGrant(granted: Granted): boolean {
+    return this.assignment.includes(granted) || this.#owned.stateOf(granted) !== undefined;
   }
 
   /** Ends the lease early. The member joins again when it has stopped all partitions. */
@@ -399,18 +400,14 @@ export class Machine {
    * partition. Then nothing changes.
    */
   giveUp(item: Granted, reason: string, ended: boolean, now: number): boolean {
-    const name = key(item[0], item[1]);
-    const owned = this.#owned.get(name);
-    const isUsed = owned?.token === item[2] && owned.state === 'active';
+    const name = keyOf(item);
+    const isUsed = this.#owned.stateOf(item) === 'active';
     if (!this.#canState || this.#phase !== 'joined' || !isUsed) return false;
     this.#givenUp.set(name, { granted: item, reason: reason.slice(0, REASON_CHARS) });
     if (ended) {
-      this.#owned.delete(name);
+      this.#owned.remove(name);
       this.#effects.push(['stop', [item]]);
-    } else {
-      owned.state = 'revoking';
-      this.#effects.push(['revoke', [item]]);
-    }
+    } else this.#revoke([item]);
     this.#reportNews(now);
     return true;
   }
@@ -419,7 +416,7 @@ export class Machine {
   #continueHandOver(now: number): boolean {
     if (!this.#handOver) return false;
     const { until, worksUntil } = this.#handOver;
-    const works = [...this.#owned.values()].some(({ state }) => state === 'active');
+    const works = this.#owned.hasActive;
     const waits = now < until && this.#phase === 'joined' && this.#canState && works;
     if (!waits) this.leaveWithin(Math.floor(Math.max(worksUntil - now, 0)), now);
     return waits;
@@ -455,9 +452,14 @@ export class Machine {
     );
   }
 
+  #wantsDifferences(): boolean {
+    return this.#acceptsDifferences && this.#phase === 'joined' && !this.assignment.isInDoubt;
+  }
+
   /** The coordinator does not accept them any more. What was given up is granted again. */
   #stopStatements(): void {
     this.#canState = false;
+    this.#unsettle(this.#givenUp.keys());
     this.#givenUp.clear();
   }
 
@@ -471,21 +473,23 @@ export class Machine {
       return false;
     }
     this.#canState = true;
+    this.#acceptsDifferences = response.accepts?.includes('differences') ?? false;
     if (this.#phase === 'leaving') {
       // The member starts nothing any more, so it has applied every assignment.
       this.seen = this.#applied = Math.max(this.seen, response.assignment_revision);
       this.#hasSaidThatItLeaves ||= ticket.leaves;
     }
-    return [...response.pending_revocation, ...response.taken].some(({ topic, partitions }) =>
-      partitions.some((partition) => !this.#owned.has(key(topic, partition))),
-    );
+    return withdrawn(response).some((name) => !this.#owned.has(name));
   }
 
   #accepted(ticket: Ticket, response: Response, now: number): void {
     // The lease counts from the time at which the heartbeat was sent, and so do jumps.
     const deadline = ticket.sentAt - (this.#jumps - ticket.jumps) + response.lease_ms;
     const isNewer = response.assignment_revision > this.seen;
-    if (now >= deadline || (isNewer && response.assignment === null)) {
+    const isLate = now >= deadline;
+    const isPartial = isNewer && !response.assignment;
+    if (isLate || (isPartial && !(ticket.differences && this.assignment.addsUp(response)))) {
+      this.assignment.isInDoubt ||= !isLate;
       this.#scheduleRetry(now, undefined);
       return;
     }
@@ -581,12 +585,11 @@ export class Machine {
     this.#epoch = 0;
     this.#deadline = undefined;
     this.#unconfirmed = false;
-    this.#assignment.clear();
+    this.assignment.grants.clear();
     this.#givenUp.clear();
     this.#upcoming.discard();
     this.#rejoinAfter = rejoinAfter;
-    const used = this.#sorted((owned) => owned.state !== 'lost');
-    if (used.length > 0) this.#lose(used, reason, at);
+    this.#lose(this.#owned.select(['active', 'revoking']), reason, at);
     if (this.#phase !== 'leaving') {
       this.#phase = 'losing';
       if (this.#owned.size === 0) this.#scheduleJoin(now);
@@ -606,91 +609,70 @@ export class Machine {
   }
 
   #capTaken(response: Response, at: number): void {
-    for (const { topic, partitions } of response.taken) {
-      for (const partition of partitions) {
-        const owned = this.#owned.get(key(topic, partition));
-        if (!owned || owned.cap !== undefined || owned.state === 'lost') continue;
-        owned.cap = at;
-        this.#effects.push(['cap', [granted(owned)], at]);
-      }
+    for (const name of namesOf(response.taken)) {
+      const granted = this.#owned.addCap(name, at);
+      if (granted) this.#effects.push(['cap', [granted], at]);
     }
   }
 
   /** Stores a newer assignment. */
   #takeAssignment(response: Response): void {
     this.seen = response.assignment_revision;
-    this.values.complete(response);
-    this.#upcoming.take(response.assignment, this.#handOver ? [] : (response.upcoming ?? []));
-    const items: Granted[] = (response.assignment ?? []).flatMap(({ topic, partitions }) =>
-      partitions.map(({ partition, token }): Granted => [topic, partition, token]),
-    );
-    items.sort(compare);
-    this.#assignment = new Map(items.map((item) => [key(item[0], item[1]), item]));
+    this.#unsettle(this.assignment.take(response));
+    const upcoming = this.#handOver ? [] : (response.upcoming ?? []);
+    this.#unsettle(this.#upcoming.take(grantedTopics(response), upcoming));
     for (const [name, { granted }] of this.#givenUp) {
-      if (this.#assignment.get(name)?.[2] !== granted[2]) this.#givenUp.delete(name);
+      if (!this.assignment.includes(granted)) this.#givenUp.delete(name);
     }
   }
 
-  /** Loses what a newer assignment's response does not list, even while the member leaves. */
+  #unsettle(names: Iterable<string>): void {
+    for (const name of names) this.#unsettled.add(name);
+  }
+
+  /** Loses what is neither in a newer assignment nor revoked, even while the member leaves. */
   #loseUnlisted(response: Response, now: number): void {
-    const assigned = (response.assignment ?? []).flatMap(({ topic, partitions }) =>
-      partitions.map(({ partition }) => key(topic, partition)),
-    );
-    const revoked = [...response.taken, ...response.pending_revocation].flatMap(
-      ({ topic, partitions }) => partitions.map((partition) => key(topic, partition)),
-    );
-    const listed = new Set([...assigned, ...revoked]);
-    const unlisted = this.#sorted(
-      (owned) => owned.state !== 'lost' && !listed.has(key(owned.topic, owned.partition)),
-    );
-    if (unlisted.length > 0) this.#lose(unlisted, 'taken', now);
+    const doubtful = response.assignment ? this.#owned.names() : this.#owned.stopping.keys();
+    const unlisted = this.assignment.unlisted(response, doubtful);
+    this.#lose(this.#owned.select(['active', 'revoking'], unlisted), 'taken', now);
   }
 
   /** Revokes what is not in the newest assignment, and grants what is new in it. */
   #applyAssignmentStep(now: number): void {
-    this.#revokeWhere((owned) => owned.state === 'active' && !this.#isAssigned(owned));
-    const added = [...this.#assignment].filter(
-      ([name, item]) => !this.#owned.has(name) && this.#givenUp.get(name)?.granted[2] !== item[2],
-    );
-    for (const [name, [topic, partition, token]] of added) {
-      this.#owned.set(name, { topic, partition, token, state: 'active' });
+    const [unsettled, { grants }] = [this.#unsettled, this.assignment];
+    this.#unsettled = new Set();
+    const [unwanted, added]: [Granted[], Granted[]] = [[], []];
+    for (const name of unsettled) {
+      const [owned, wanted] = [this.#owned.get(name), grants.get(name)];
+      if (owned?.state === 'active' && owned.granted[2] !== wanted?.[2]) {
+        unwanted.push(owned.granted);
+      } else if (!owned && wanted && this.#givenUp.get(name)?.granted[2] !== wanted[2]) {
+        added.push(wanted);
+      }
     }
-    if (added.length > 0) this.#effects.push(['grant', added.map(([, item]) => item)]);
-    this.#upcoming.start((name) => this.#owned.has(name) || this.#assignment.has(name));
+    this.#revoke(unwanted.sort(compare));
+    this.#owned.setState(added, 'active');
+    if (added.length > 0) this.#effects.push(['grant', added.sort(compare)]);
+    this.#upcoming.start(unsettled, (name) => this.#owned.has(name) || grants.has(name));
     // An assignment is applied when all revocations and losses are complete, or at once if the
     // coordinator learns of each of them alone.
-    const isSettled = this.#isSettled();
+    const isSettled = this.stoppingCount === 0;
     if (this.#applied !== this.seen && (isSettled || this.#canState)) {
       this.#applied = this.seen;
       // A revocation is confirmed at once. Otherwise the next long poll names the revision.
       if (isSettled && (this.#isRevoking || this.#inFlight)) this.#reportNews(now);
-      else if (isSettled) this.#due = now;
+      else this.#due = now;
     }
   }
 
-  #isAssigned(owned: Owned): boolean {
-    return this.#assignment.get(key(owned.topic, owned.partition))?.[2] === owned.token;
+  #revoke(granted: Granted[]): void {
+    this.#owned.setState(granted, 'revoking');
+    if (granted.length > 0) this.#effects.push(['revoke', granted]);
   }
 
-  #isSettled(): boolean {
-    return [...this.#owned.values()].every((o) => o.state === 'active' && this.#isAssigned(o));
-  }
-
-  #revokeWhere(condition: (owned: Owned) => boolean): void {
-    const revoked = this.#sorted(condition);
-    for (const owned of revoked) owned.state = 'revoking';
-    if (revoked.length > 0) this.#effects.push(['revoke', revoked.map(granted)]);
-  }
-
-  #lose(partitions: Owned[], reason: string, at: number): void {
-    for (const owned of partitions) owned.state = 'lost';
-    this.#effects.push(['lose', partitions.map(granted), reason, at]);
-  }
-
-  #sorted(condition: (owned: Owned) => boolean = () => true): Owned[] {
-    return [...this.#owned.values()]
-      .filter(condition)
-      .sort((a, b) => compare(granted(a), granted(b)));
+  #lose(granted: Granted[], reason: string, at: number): void {
+    this.#owned.setState(granted, 'lost');
+    if (granted.length > 0) this.#effects.push(['lose', granted, reason, at]);
   }
 
   /** Optional fields, which are sent only if the node lists them in `accepts`. */
@@ -700,6 +682,7 @@ export class Machine {
     const givenUp = [...this.#givenUp.values()].sort((a, b) => compare(a.granted, b.granted));
     return {
       obeys_taken: true,
+      ...(ticket.differences && { differences: true }),
       ...(this.#handOver && { handing_over: true }),
       ...(ticket.leaves && { leaving_ms: left }),
       ...(givenUp.length > 0 && {
@@ -712,25 +695,15 @@ export class Machine {
     };
   }
 
-  #ownedByTopic(): Topic[] {
-    const topics = new Map<string, number[]>();
-    for (const { topic, partition } of this.#sorted()) {
-      const partitions = topics.get(topic);
-      if (partitions) partitions.push(partition);
-      else topics.set(topic, [partition]);
-    }
-    return [...topics].map(([topic, partitions]) => ({ topic, partitions }));
-  }
-
   #body(ticket: Ticket, timeout: number): Record<string, unknown> {
     const joins = this.#epoch === 0;
-    // An idle member's heartbeat has the same size however many partitions it owns.
     const isIdle = ticket.wait > 0 && !this.#isRevoking && this.#givenUp.size === 0;
     const config = this.config;
     return {
       member_epoch: this.#epoch,
       incarnation: hex128(this.incarnation),
-      ...(!isIdle && { owned: this.#ownedByTopic() }),
+      // No revocation up to this revision concerns an active partition.
+      ...(!isIdle && { owned: byTopic(this.#owned.stopping.values()) }),
       assignment_revision: ticket.revision,
       wait_ms: ticket.wait,
       timeout_ms: timeout,
@@ -777,7 +750,7 @@ export class Machine {
       this.#failedPolls < FAILED_POLLS_MAX &&
       this.#longPoll() > 0 &&
       this.#applied === this.seen &&
-      this.#isSettled() &&
+      (this.#canState || this.stoppingCount === 0) &&
       (ticket.wait === 0 || epochChanged || waited)
     );
   }
@@ -834,8 +807,4 @@ export class Machine {
 /** 32 hexadecimal digits, as the API writes random numbers. */
 export function hex128(number: bigint): string {
   return number.toString(16).padStart(32, '0');
-}
-
-function granted(owned: Owned): Granted {
-  return [owned.topic, owned.partition, owned.token];
 }

@@ -337,6 +337,9 @@ export class Member<State = void> {
       addLoad: (guard, n) => {
         this.#handlers.addLoad(guard, n);
       },
+      noteExpiry: (guard) => {
+        this.#handlers.noteExpiry(guard);
+      },
       warn: (text) => {
         this.log.write('warn', text);
       },

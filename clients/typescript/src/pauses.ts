@@ -21,8 +21,8 @@ export function describePause(pause: number): string {
 }
 
 /**
- * Each report causes a heartbeat that lists all partitions. So a report waits in proportion to their
- * number, and takes along what happens meanwhile.
+ * Each report causes a heartbeat. So a report waits in proportion to the partitions that the
+ * heartbeat or its response lists, and takes along what happens meanwhile.
  */
 export function reportDelay(partitions: number): number {
   return partitions / PARTITIONS_PER_MS;

@@ -8,7 +8,7 @@ import type { Answer, Failure, Settings } from './http.js';
 export const KEYS_TOPIC = '@keys';
 /** The most partitions that one member can own. */
 export const PARTITIONS_MAX = 100_000;
-const HEADER = 3;
+const HEADER = 4;
 
 /**
  * Times that both threads read, as whole milliseconds: the end of the lease, and when the event loop
@@ -39,6 +39,13 @@ export class SharedTimes {
   }
   set isCutOff(value: boolean) {
     this.#store(2, Number(value));
+  }
+  /** How many partitions a heartbeat lists, because they are stopping or stalled. */
+  get listedCount(): number {
+    return this.#load(3);
+  }
+  set listedCount(count: number) {
+    this.#store(3, count);
   }
   grant(slot: number, token: number): void {
     // The token comes first, so that a guard of an earlier grant does not see the new end.

@@ -50,6 +50,11 @@ export class Stalls {
 
   constructor(private readonly prepares: boolean) {}
 
+  /** How many partitions the next report has to look at. */
+  get count(): number {
+    return this.#current.size;
+  }
+
   notePrepared([topic, partition, id]: PreparationId): void {
     this.#prepared.set(nameOf(topic, partition), id);
   }

@@ -7,7 +7,7 @@ import { Meter, SharedLoads } from './load.js';
 import { hex128, Machine } from './machine.js';
 import type { Effect, Granted, Heartbeat, Outcome, Problem, Response } from './machine.js';
 import { Offsets } from './offsets.js';
-import { KEYS_TOPIC, SharedTimes, type CallEvent } from './shared.js';
+import { SharedTimes, type CallEvent } from './shared.js';
 import type { FromThread, GiveUp, Grant, Question, ThreadData, ToThread } from './shared.js';
 import { Stalls } from './stalls.js';
 
@@ -39,8 +39,6 @@ const stalls = new Stalls(join.prepares === true);
 const client = new Client(http);
 const machine = new Machine(config, () => BigInt(`0x${randomBytes(16).toString('hex')}`));
 const offsets = new Offsets(client, machine, groupPath(group));
-/** The names of the keys in the machine's assignment, by number. */
-let assignedKeys = new Map<number, string | undefined>();
 /** The slot and key of each grant whose handler runs, and the slots that are free again. */
 const slots = new Map<string, { slot: number; key: string | undefined }>();
 const free: number[] = [];
@@ -101,6 +99,7 @@ function step(): void {
   // The heartbeat that acknowledges a grant must list it if it is stalled.
   applyEffects();
   if (next) void send(next);
+  times.listedCount = machine.stoppingCount + stalls.count;
   if (phase === 'stopping' && machine.canLeave()) {
     phase = 'leaving';
     awaited = undefined;
@@ -137,10 +136,7 @@ async function send(next: Heartbeat): Promise<void> {
     return;
   }
   noteJumps();
-  const { seen } = machine;
   machine.handleResponse(next.ticket, outcome(answer, joins), now());
-  // The machine can ignore a response, and then still grants from the assignment before it.
-  if (answer.body && machine.seen !== seen) assignedKeys = keysOf(answer.body);
   if (answer.failure && joins) followMajority();
   if (answer.failure && machine.epoch > 0) stopIfReplaced();
   step();
@@ -163,13 +159,6 @@ function stopIfReplaced(): void {
     identity.staysUntil = heldUntil;
     machine.expire(now());
   } else if (identity.replacement.isSuspected()) machine.hurryRetry(now());
-}
-
-function keysOf(body: Record<string, unknown>): typeof assignedKeys {
-  const keys = (body['assignment'] as Response['assignment'])?.find(
-    ({ topic }) => topic === KEYS_TOPIC,
-  );
-  return new Map(keys?.partitions.map(({ partition, key }) => [partition, key]));
 }
 
 /** What an answer means to the machine. Logs what is new about it. */
@@ -288,10 +277,10 @@ function take(granted: Granted): { granted: Grant; slot: number; isStalled: bool
   const slot = free.pop() ?? slotsUsed++;
   times.grant(slot, granted[2]);
   meter.grant(slot, granted);
-  const key = granted[0] === KEYS_TOPIC ? assignedKeys.get(granted[1]) : undefined;
+  const { name: key, value } = machine.assignment.describeKey(granted) ?? {};
   slots.set(name(granted), { slot, key });
   const isStalled = stalls.noteGrant(withKey(granted));
-  return { granted: [...granted, key, machine.values.get(...granted)], slot, isStalled };
+  return { granted: [...granted, key, value], slot, isStalled };
 }
 
 function withKey(granted: Granted): Grant {

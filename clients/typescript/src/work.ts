@@ -76,6 +76,8 @@ const current = new AsyncLocalStorage<Work>();
 
 export class Handlers {
   readonly #work = new Map<string, Work>();
+  /** The work that `watch` has to look at. It includes all that `cannotRun`. */
+  readonly #watched = new Set<Work>();
   /** Of partitions that were given up: they may come back at once. */
   readonly #backoffs = new Map<string, Work['backoff']>();
   #finished: Grant[] = [];
@@ -110,6 +112,11 @@ export class Handlers {
     const work = this.#work.get(idOf(guard));
     // After a stop, the slot can belong to another partition.
     if (work?.guard.token === guard.token && !work.stop) this.context.loads.add(work.slot, n);
+  }
+
+  noteExpiry(guard: Guard): void {
+    const work = this.#work.get(idOf(guard));
+    if (work?.guard === guard) this.#watched.add(work);
   }
 
   apply(change: Change): void {
@@ -153,7 +160,12 @@ export class Handlers {
     for (const [id, { until }] of this.#backoffs) {
       if (performance.now() >= until + BACKOFF_RETENTION_MS) this.#backoffs.delete(id);
     }
-    for (const work of this.#work.values()) {
+    for (const work of this.#watched) {
+      const isCurrent = !work.stop && this.#work.get(idOf(work.guard)) === work;
+      if (!isCurrent || !cannotRun(work)) this.#watched.delete(work);
+    }
+    // Only a progress timeout concerns the handlers that run.
+    for (const work of progressTimeout === Infinity ? this.#watched : this.#work.values()) {
       if (work.stop || time + STEP >= this.endOf(work.guard)) continue;
       const ms = performance.now() - work.guard.progressed;
       if (work.guard.hasExpired) {
@@ -213,6 +225,7 @@ export class Handlers {
       work.state = 'ended';
     });
     this.#work.set(name, work);
+    this.#watched.add(work);
   }
 
   async #retry(work: Work): Promise<void> {
@@ -233,6 +246,7 @@ export class Handlers {
       }
       guard.admission.withdrawState();
       work.lacksState = this.context.preparations !== undefined;
+      if (work.lacksState) this.#watched.add(work);
       const { error } = failure;
       if (hasToStop(guard)) {
         if (!isCancellation(error, guard))
@@ -391,7 +405,7 @@ export class Handlers {
       this.context.log.flush();
       if (finished.length + giveUp.length + calls.length > 0)
         this.context.post({ kind: 'report', finished, giveUp, calls });
-    }, reportDelay(this.#work.size));
+    }, reportDelay(this.context.times.listedCount));
   }
 }
 
@@ -425,6 +439,11 @@ export function isCancellation(error: unknown, guard: Guard): boolean {
 /** Whether requests may reach the partition. */
 function isReady({ guard, lacksState }: Work): boolean {
   return !lacksState && !hasToStop(guard);
+}
+
+/** Whether the handler cannot work yet, or can no longer. */
+function cannotRun({ guard, state, lacksState }: Work): boolean {
+  return state === 'waiting' || lacksState || guard.hasExpired;
 }
 
 /** Resolves when the handler and the requests of stopped work have finished. */

@@ -5,9 +5,16 @@ import { test } from 'node:test';
 import { gunzipSync } from 'node:zlib';
 import { Machine } from '../dist/machine.js';
 
-// The coordinator is plain, accepts statements about partitions, or also asks for preparations.
-// The last file has every error in every state.
-const files = ['member', 'member-partitions', 'member-upcoming', 'member-values', 'member-errors'];
+// The coordinator is plain, accepts statements about partitions, or also asks for preparations,
+// sends values, or sends differences. The last file has every error in every state.
+const files = [
+  'member',
+  'member-partitions',
+  'member-upcoming',
+  'member-values',
+  'member-differences',
+  'member-errors',
+];
 const walks = files.flatMap((name) => {
   const file = new URL(`../../vectors/${name}.jsonl.gz`, import.meta.url);
   const lines = gunzipSync(readFileSync(file)).toString().trim().split('\n');
@@ -68,7 +75,9 @@ for (const walk of walks) {
         draws: draws.length,
       };
       const grants = got.effects.flatMap(([kind, items]) => (kind === 'grant' ? items : []));
-      got.values = grants.flatMap((granted) => machine.values.get(...granted) ?? []);
+      got.values = grants.flatMap(
+        (granted) => machine.assignment.describeKey(granted)?.value ?? [],
+      );
       const wanted = {
         values: step.values ?? [],
         sent: tidy(step.returns),

@@ -6,6 +6,7 @@ import { SharedLoads } from '../dist/load.js';
 import { Log } from '../dist/log.js';
 import { fence, fenced, register } from '../dist/postgres.js';
 import { Preparations } from '../dist/preparations.js';
+import { SharedTimes } from '../dist/shared.js';
 import { TestUpcoming } from '../dist/testing.js';
 import { Handlers } from '../dist/work.js';
 import { recorder, until } from './server.js';
@@ -37,6 +38,7 @@ function setUp(t, concurrency, prepare) {
     handler: (guard, state) => call(s.works, { guard, state }),
     preparations,
     owner: { group: 'g', endOf: () => Infinity },
+    times: new SharedTimes(),
     loads: new SharedLoads(),
     log,
     post,

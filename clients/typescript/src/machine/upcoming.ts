@@ -1,6 +1,6 @@
 // The machine's part of a warm hand-over: the partitions that the member prepares while others own
 // them, and what it has to report about them.
-import type { Effect, Response } from '../machine.js';
+import type { AssignedTopic, Effect } from '../machine.js';
 import { compare, key, REASON_CHARS } from './partition.js';
 
 /** The reports in one heartbeat. The server refuses more than 1,000, or a body above 1 MiB. */
@@ -78,11 +78,15 @@ export class UpcomingPartitions {
     return this.#reports.size > 0;
   }
 
-  /** Takes the preparations that come with a newer assignment, before its grants are applied. */
-  take(assignment: Response['assignment'], upcoming: UpcomingTopic[]): void {
+  /**
+   * Takes the preparations that come with a newer assignment, before its grants are applied. Returns
+   * the partitions of those that have yet to start.
+   */
+  take(grants: AssignedTopic[], upcoming: UpcomingTopic[]): string[] {
     const old = this.#takeStarted();
-    const used = old.size > 0 ? takeGranted(old, assignment) : [];
+    const used = old.size > 0 ? takeGranted(old, grants) : [];
     const urgent: Preparation[] = [];
+    const waiting: string[] = [];
     for (const { topic, topic_id: topicId, partitions } of upcoming) {
       for (const x of partitions) {
         const { partition, id, standby = false } = x;
@@ -90,6 +94,7 @@ export class UpcomingPartitions {
         const former = old.get(name);
         const isKept = former?.preparation[2] === id && isFor(former, topicId, x);
         if (isKept) old.delete(name);
+        else waiting.push(name);
         const from = x.from ?? null;
         const preparation: Preparation = [topic, partition, id, x.key ?? null, standby, from];
         if (x.value !== undefined) preparation[6] = x.value;
@@ -103,13 +108,15 @@ export class UpcomingPartitions {
     this.#end('discard', [...old.values()]);
     this.#end('use', used);
     this.#prepare(urgent);
+    return waiting;
   }
 
-  /** Starts the preparations of partitions that the member does not have. */
-  start(has: (name: string) => boolean): void {
+  /** Starts the preparations of these partitions, unless the member has them. */
+  start(names: Iterable<string>, has: (name: string) => boolean): void {
     const started: Preparation[] = [];
-    for (const [name, entry] of this.#entries) {
-      if (entry.hasStarted || has(name)) continue;
+    for (const name of names) {
+      const entry = this.#entries.get(name);
+      if (!entry || entry.hasStarted || has(name)) continue;
       entry.hasStarted = true;
       started.push(entry.preparation);
     }
@@ -146,10 +153,10 @@ function isFor(entry: Entry, topicId: string, listed: { key?: string; value?: st
   return entry.topicId === topicId && name === (listed.key ?? null) && value === listed.value;
 }
 
-/** Removes and returns the entries whose partitions the assignment grants. */
-function takeGranted(entries: Map<string, Entry>, assignment: Response['assignment']): Entry[] {
+/** Removes and returns the entries whose partitions are granted. */
+function takeGranted(entries: Map<string, Entry>, grants: AssignedTopic[]): Entry[] {
   const granted: Entry[] = [];
-  for (const { topic, topic_id: topicId, partitions } of assignment ?? []) {
+  for (const { topic, topic_id: topicId, partitions } of grants) {
     for (const x of partitions) {
       const entry = entries.get(key(topic, x.partition));
       if (!entry || !isFor(entry, topicId, x)) continue;
