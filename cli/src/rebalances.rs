@@ -20,6 +20,8 @@ const COURSE: &[&str] = &[
     "standby_failed",
     "postponed",
     "load",
+    "keys_forgotten",
+    "keys_summary",
 ];
 
 /// Kinds of history records that continue the last rebalance: its group was stable while members
@@ -58,6 +60,9 @@ pub struct Rebalance {
     /// Nothing moved, because the nodes had no quorum.
     #[serde(skip)]
     pub is_outage: bool,
+    /// All causes are key changes.
+    #[serde(skip)]
+    pub is_of_keys: bool,
 }
 
 impl fmt::Display for Rebalance {
@@ -138,6 +143,11 @@ fn cause(r: &HistoryRecord) -> String {
     }
 }
 
+/// A key change that needed no rebalance has a duration of its own.
+fn starts_rebalance(r: &HistoryRecord) -> bool {
+    !COURSE.contains(&r.kind.as_str()) && r.took_ms.is_none()
+}
+
 /// The rebalances in these records, oldest first.
 pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
     let (mut all, mut current) = (Vec::new(), None::<Rebalance>);
@@ -155,14 +165,19 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
         if let Some(c) = current.as_mut().filter(|_| r.kind == "load") {
             c.by_load += r.planned.len();
         }
-        if !COURSE.contains(&r.kind.as_str()) {
+        // The summary may include the end of a rebalance that a key change has started.
+        current.take_if(|c| r.kind == "keys_summary" && c.is_of_keys);
+        if starts_rebalance(r) {
             let new = || Rebalance {
                 at_ms: r.at_ms,
                 since_ms: r.at_ms,
                 took_ms: (r.kind == "rejoined").then_some(0),
+                is_of_keys: true,
                 ..Rebalance::default()
             };
-            current.get_or_insert_with(new).causes.push(cause(r));
+            let c = current.get_or_insert_with(new);
+            c.causes.push(cause(r));
+            c.is_of_keys &= r.kind == "keys";
         }
         if let Some(member) = r.removed_member() {
             owners.remove(member, last_sign_of_life(r));
@@ -374,6 +389,17 @@ mod tests {
         records.iter_mut().flat_map(|r| &mut r.moved).for_each(|m| m.key = Some("acme".into()));
         let last = of(&records).pop().expect("a rebalance");
         assert_eq!((last.since_ms, last.longest_pause_ms), (9_000, 20));
+    }
+
+    #[test]
+    fn placed_keys_and_their_summaries_are_no_rebalances() {
+        let placed = HistoryRecord { took_ms: Some(0), ..record(1_000, "keys", &[]) };
+        let granted = record(1_005, "moved", &[(None, Some("a"))]);
+        let (unfinished, summary) =
+            (record(2_000, "keys", &[]), record(2_010, "keys_summary", &[]));
+        let (joined, stable) = (record(9_000, "joined", &[]), record(9_040, "stable", &[]));
+        let all = of(&[placed, granted, unfinished, summary.clone(), joined, summary, stable]);
+        assert_eq!(Vec::from_iter(all.iter().map(|r| (r.at_ms, r.causes.len()))), [(9_000, 1)]);
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub use staging::{Planned, can_wait, is_postponed};
 use crate::{
     health::Findings,
     types::ids::*,
-    types::keys::key_partition,
+    types::keys::{KeyTable, key_partition},
     types::shared::PartitionSet,
     types::state::{Group, Member, TargetInputs},
     types::topics::{Metadata, TopicMetadata},
@@ -299,6 +299,8 @@ pub struct NextTarget {
     pub probe: BTreeMap<PoolName, (Partition, FencingToken)>,
     /// The static members when it was computed. One may return under another id.
     pub instances: BTreeMap<MemberId, InstanceId>,
+    /// The keys when it was computed.
+    pub keys: Option<Box<KeyTable>>,
 }
 
 /// Computes the next target of a group. Partitions that members have to prepare do not move yet.
@@ -325,8 +327,8 @@ pub fn target_of(
     let Constraints { findings, probe, .. } = constraints;
     let with_token = |(pool, p): (PoolName, Partition)| (pool, (p.clone(), group.owners[&p].token));
     let probe = probe.into_iter().map(with_token).collect();
-    let (assignment, instances) = (shared(assignment), input.instances);
-    NextTarget { assignment, inputs, planned, explanation, findings, probe, instances }
+    let (assignment, instances, keys) = (shared(assignment), input.instances, group.keys.clone());
+    NextTarget { assignment, inputs, planned, explanation, findings, probe, instances, keys }
 }
 
 /// Where the partitions of a group would end up when all moves are done.

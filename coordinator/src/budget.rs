@@ -112,6 +112,9 @@ impl Growth {
             Record::Topics { .. } => self.subscribed += more(footprint::subscribed_partitions),
             Record::Keys(change) => {
                 self.subscribed += more(footprint::subscribed_partitions);
+                if !change.placed.is_empty() {
+                    self.targeted += more(footprint::partitions);
+                }
                 self.is_requested |= !change.put.is_empty();
             }
             Record::Joined(_)

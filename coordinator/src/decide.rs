@@ -23,7 +23,9 @@
 //! | `removed_keys` | how long a removed key can be restored |
 //! | `returning_keys` | when a removed key may not return yet, or not with another value |
 //! | `offsets`, `retention` | how offsets are stored, read and deleted, and when they expire |
+//! | `late_keys` | how a job's target follows the keys that have changed meanwhile |
 //! | `target` | new target assignments |
+//! | `placement` | which key changes need no rebalance, and the review that follows them |
 //! | `metadata` | changed topics and settings |
 //! | `conversion` | groups that change their kind |
 //! | `subscription`, `keys` | changed metadata of a member, changed keys of a group |
@@ -53,10 +55,12 @@ mod kafka_member;
 mod kafka_offsets;
 mod key_options;
 mod keys;
+mod late_keys;
 mod load;
 mod metadata;
 pub mod offload;
 mod offsets;
+mod placement;
 pub mod regexes;
 mod removal;
 mod removed_keys;
@@ -77,6 +81,7 @@ pub use crate::types::statements::GIVEN_UP_MS;
 pub use describe::*;
 pub use load::ClosedSlot;
 pub use offsets::{check_kafka_join, has_external_offsets};
+pub use placement::REVIEW_KEYS_MS;
 pub use request_limits::check_request;
 pub use retention::needs_sweep;
 pub use target::{changed_input, measurements};
@@ -141,9 +146,16 @@ pub fn decide_request(
             Err(GroupError::UnknownGroup { group: group.clone() })
         }
         Command::Describe => describe_group(draft, group, None),
-        Command::History { .. } => require_group(draft, group)
-            .map(|g| Response::HistoryAt { first: g.history.first, next: g.history.next }),
+        Command::History { .. } => locate_history(draft, group),
     }
+}
+
+fn locate_history(draft: &Draft, group: &GroupId) -> Result<Response, GroupError> {
+    let Group { history, revision, .. } = require_group(draft, group)?;
+    let summary =
+        history.keys.as_ref().and_then(|keys| keys.summary(draft.context.wall_us / 1_000));
+    let unwritten = summary.map(|record| Box::new(HistoryRecord { revision: *revision, ..record }));
+    Ok(Response::HistoryAt { first: history.first, next: history.next, unwritten })
 }
 
 fn describe_group(
@@ -266,6 +278,8 @@ pub fn decide_timer(draft: &mut Draft, group: &GroupId, timer: &Timer) {
         Timer::Refresh => refresh_group(draft, group),
         Timer::ExpireTombstones(expired) => tombstones::expire(draft, expired),
         Timer::ForgetRemovedKeys { until_ms } => removed_keys::forget(draft, *until_ms),
+        Timer::ReviewKeys => placement::review(draft),
+        Timer::SummarizeKeys => draft.summarize_keys(),
         Timer::Sweep => retention::expire_offsets(draft, group),
         // The shard passes these to `classic::decide_timer`.
         Timer::ExpireClassicSession { .. } | Timer::EndJoinPhase | Timer::EndSyncPhase => {}

@@ -1,5 +1,6 @@
 //! The draft: a copy of one group on which the leader decides commands. Dropping it undoes them.
 
+mod history;
 mod moves;
 
 use crate::{
@@ -12,15 +13,8 @@ use crate::{
     replay::{self, Violation},
     timer::{Timer, Timing},
     types::{
-        config::Limits,
-        encoding::FeatureLevel,
-        history::{MOVED_MAX, partly_listed},
-        history_kind::HistoryKind,
-        ids::*,
-        load::LoadId,
-        state::*,
-        streams::StreamsMemory,
-        topics::Metadata,
+        config::Limits, encoding::FeatureLevel, history_kind::HistoryKind, ids::*, load::LoadId,
+        state::*, streams::StreamsMemory, topics::Metadata,
     },
 };
 use moves::Moves;
@@ -209,68 +203,14 @@ impl<'a> Draft<'a> {
     }
     /// Raises the group epoch and records the reason in the history.
     pub fn bump_epoch(&mut self, kind: HistoryKind, cause: String, member: Option<&MemberId>) {
+        self.raise_epoch();
+        self.add_history(kind, cause, member);
+    }
+    /// Raises the group epoch. The caller records the reason.
+    pub fn raise_epoch(&mut self) {
         let epoch = self.group().map_or(1, |g| g.epoch.max(g.inherited_epoch.unwrap_or(0))) + 1;
         let epoch = epoch.max(self.context.metadata.floors.group_epoch);
         self.add_record(Record::Epoch { epoch, time_ms: self.context.time_ms });
-        self.add_history(kind, cause, member);
-    }
-    /// Records the end of the rebalance, if every member has reached the target of the group epoch.
-    pub fn finish_rebalance(&mut self) {
-        let Some(group) = self
-            .group()
-            .filter(|g| g.rebalancing_since.is_some() && g.state() == GroupState::Stable)
-        else {
-            return;
-        };
-        let took_ms = self
-            .context
-            .time_ms
-            .saturating_sub(group.rebalancing_since.unwrap_or(self.context.time_ms));
-        let cause = format!("every member has reached the target of epoch {}", group.epoch);
-        self.add_record(Record::RebalanceCompleted);
-        self.write(HistoryRecord {
-            kind: HistoryKind::Stable,
-            cause,
-            took_ms: Some(took_ms),
-            ..self.history_record()
-        });
-    }
-    pub fn add_history(&mut self, kind: HistoryKind, cause: String, member: Option<&MemberId>) {
-        self.write(HistoryRecord { kind, cause, member: member.cloned(), ..self.history_record() });
-    }
-    /// Attaches these keys to the history record that was just added.
-    pub fn name_keys(&mut self, keys: impl Iterator<Item = KeyName>) {
-        if let Some(Record::History(h)) = self.records.last_mut() {
-            h.keys = keys.take(NAMED_KEYS_MAX).collect();
-        }
-    }
-    /// Attaches these planned moves to the history record that was just added.
-    pub fn name_planned(&mut self, moves: Vec<Moved>) {
-        if let Some(Record::History(h)) = self.records.last_mut() {
-            h.planned = moves;
-        }
-    }
-    fn history_record(&self) -> HistoryRecord {
-        HistoryRecord { at_ms: self.context.wall_us / 1000, ..HistoryRecord::default() }
-    }
-    /// Adds a history record with the moves since the last one. Excess moves go into further
-    /// records.
-    fn write(&mut self, mut record: HistoryRecord) {
-        // A revocation moves nothing yet.
-        let is_cause = record.kind != HistoryKind::Revoking;
-        let moves = if is_cause { std::mem::take(&mut self.moves) } else { Moves::default() };
-        let (member, mut parts) = (record.member.clone(), moves.listed.chunks(MOVED_MAX));
-        record.moved = parts.next().unwrap_or_default().to_vec();
-        let rest: Vec<_> =
-            parts.map(|part| (format!("{} (continued)", record.cause), part.to_vec())).collect();
-        self.add_record(Record::History(Box::new(record)));
-        let listed = moves.listed.len();
-        let gap = (listed < moves.count).then(|| (partly_listed(moves.count, listed), Vec::new()));
-        for (cause, moved) in rest.into_iter().chain(gap) {
-            let (kind, member) = (HistoryKind::Moved, member.clone());
-            let record = HistoryRecord { kind, cause, member, moved, ..self.history_record() };
-            self.add_record(Record::History(Box::new(record)));
-        }
     }
     /// Runs a decision. If it panics, the draft is refused like one that breaks an invariant: a client
     /// that retries must not make every leader exit (`safety.md` 25).

@@ -10,7 +10,7 @@ use crate::{
     types::{
         classic::Opaque,
         ids::*,
-        keys::KeyTable,
+        keys::keys_topic,
         shared::Shared,
         sizes::{ENTRY_BYTES, of_offset, of_text},
         state::{Group, Member},
@@ -25,8 +25,6 @@ pub const PARTITION_BYTES: u64 = 512;
 /// A member with its timers, without its texts.
 pub const MEMBER_BYTES: u64 = 1_024;
 const GROUP_BYTES: u64 = 2_048;
-/// A key in both maps of its table, without its name.
-const KEY_BYTES: u64 = 96;
 /// A set of names that is not empty.
 const SET_BYTES: u64 = 256;
 
@@ -34,10 +32,8 @@ const SET_BYTES: u64 = 256;
 pub fn of_group(group: &Group) -> u64 {
     let offsets: u64 = group.offsets.values().map(|o| of_offset(o.metadata.as_str())).sum();
     let regexes: u64 = group.regexes.keys().map(|r| Part::Regex(r).bytes(group)).sum();
-    let keys = group.keys.iter().flat_map(|table| table.all().values());
-    let keys: u64 = keys.map(|key| KEY_BYTES + key.name.as_str().len() as u64).sum();
-    let suspended: u64 = group.suspensions().map(|(_, s)| ENTRY_BYTES + of_text(&s.reason)).sum();
-    let keys = keys + suspended + group.keys.as_deref().map_or(0, of_values_and_pools);
+    let suspended: u64 = group.suspensions().map(|(n, _)| Part::Suspension(n).bytes(group)).sum();
+    let keys = Part::Keys.bytes(group) + suspended;
     counted(group) + of_members(group) + offsets + regexes + keys + Part::Topics.bytes(group)
 }
 
@@ -65,11 +61,16 @@ pub fn subscribed_partitions(group: &Group) -> u64 {
 
 /// By how many bytes the group has grown through these records.
 pub fn change(before: Option<&Group>, after: Option<&Group>, records: &[Record]) -> i64 {
-    let parts: BTreeSet<Part> = records.iter().flat_map(Part::changed_by).collect();
+    let mut parts: BTreeSet<Part> = records.iter().flat_map(Part::changed_by).collect();
     let only_offsets = only_offsets(records);
     // A record that releases a removed key frees it, with its offset.
-    let keys = |g: Option<&Group>| g?.keys.as_ref().map(|table| table.all().len());
-    let is_all = parts.contains(&Part::All) || keys(before) != keys(after);
+    if let Some((old, new)) =
+        before.zip(after).filter(|(old, _)| old.keys.is_some() && !only_offsets)
+    {
+        let freed = old.offsets.differences(&new.offsets, |_, _| true);
+        parts.extend(freed.map(|(p, _)| Part::offset(p)).chain([Part::Keys, Part::Topics]));
+    }
+    let is_all = parts.contains(&Part::All);
     let size = |g: &Group| match is_all {
         true => of_group(g),
         false => {
@@ -148,30 +149,46 @@ pub fn metadata_growth(image: &Metadata, command: &MetaCommand) -> u64 {
 enum Part<'a> {
     All,
     Member(&'a MemberId),
-    Offset(&'a Partition),
+    Offset(&'a TopicName, i32),
+    /// The table without its suspensions.
+    Keys,
+    Suspension(i32),
     Regex(&'a str),
     Topics,
 }
 
 impl<'a> Part<'a> {
+    fn offset(partition: &'a Partition) -> Self {
+        Part::Offset(&partition.topic, partition.partition)
+    }
+
     fn changed_by(record: &'a Record) -> impl Iterator<Item = Part<'a>> {
+        let change = if let Record::Keys(change) = record { Some(change) } else { None };
+        let put = change.iter().flat_map(|change| &change.put).map(|(number, ..)| number);
+        let numbers = Vec::from_iter(put.chain(change.iter().flat_map(|c| &c.removed)).copied());
+        let of_key = |number| [Part::Offset(keys_topic(), number), Part::Suspension(number)];
+        Self::named_by(record).into_iter().flatten().chain(numbers.into_iter().flat_map(of_key))
+    }
+
+    /// The parts other than those of single keys.
+    fn named_by(record: &'a Record) -> [Option<Part<'a>>; 2] {
         use ClassicRecord as C;
         let one = |part| [Some(part), None];
         let replaced =
             |old, new| [Some(Part::Member(old)), (old != new).then_some(Part::Member(new))];
-        let parts = match record {
+        match record {
             Record::Created
             | Record::Deleted
-            | Record::Keys(_)
             | Record::Suspended { .. }
             | Record::OffsetsRemoved { .. }
             | Record::OffsetsExpired { .. } => one(Part::All),
+            Record::Keys(_) => [Some(Part::Keys), Some(Part::Topics)],
             Record::Joined(j) => one(Part::Member(&j.member)),
             Record::MemberUpdated { member, .. } | Record::Removed { member, .. } => {
                 one(Part::Member(member))
             }
             Record::Replaced(r) => replaced(&r.old, &r.new),
-            Record::Offset(o) => one(Part::Offset(&o.partition)),
+            Record::Offset(o) => one(Part::offset(&o.partition)),
             Record::Regex { regex, .. } => one(Part::Regex(regex)),
             Record::Topics { .. } => one(Part::Topics),
             Record::Classic(c) => match &**c {
@@ -187,7 +204,7 @@ impl<'a> Part<'a> {
                 | C::Downgraded(_)
                 | C::Assigned { .. } => one(Part::All),
             },
-            Record::RemovedKeysExpired { .. } => [None, None],
+            Record::RemovedKeysExpired { .. } | Record::KeyHistory(_) => [None, None],
             // These change only what `counted` covers.
             Record::Session { .. }
             | Record::Reconciled(_)
@@ -216,8 +233,7 @@ impl<'a> Part<'a> {
             | Record::Abandoned { .. }
             | Record::PlaceTaken { .. }
             | Record::Draining { .. } => [None, None],
-        };
-        parts.into_iter().flatten()
+        }
     }
 
     fn bytes(self, group: &Group) -> u64 {
@@ -230,7 +246,15 @@ impl<'a> Part<'a> {
                 });
                 classic + group.members.get(id).map_or(0, |m| of_member(m))
             }
-            Part::Offset(p) => group.offsets.get(p).map_or(0, |o| of_offset(o.metadata.as_str())),
+            Part::Offset(topic, number) => {
+                let offset = group.offsets.get(&Partition::new(topic.clone(), number));
+                offset.map_or(0, |o| of_offset(o.metadata.as_str()))
+            }
+            Part::Keys => group.keys.as_ref().map_or(0, |table| table.bytes()),
+            Part::Suspension(number) => {
+                let suspension = group.keys.as_ref().and_then(|table| table.suspended.get(&number));
+                suspension.map_or(0, |s| ENTRY_BYTES + of_text(&s.reason))
+            }
             Part::Regex(regex) => {
                 group.regexes.get(regex).map_or(0, |r| of_text(regex) + of_names(&r.topics))
             }
@@ -259,11 +283,6 @@ fn of_member(member: &Member) -> u64 {
         + member.profile.pools.iter().map(|pool| of_text(pool.as_str())).sum::<u64>()
         + classic
         + tags
-}
-
-fn of_values_and_pools(table: &KeyTable) -> u64 {
-    let pools: u64 = table.pools().values().map(|pool| of_text(pool.as_str())).sum();
-    pools + table.values().len() as u64 * ENTRY_BYTES + table.value_bytes() as u64
 }
 
 fn of_topology(topology: &Topology) -> u64 {

@@ -23,7 +23,7 @@ use crate::{
     command::Heartbeat,
     draft::Draft,
     records::Reconciled,
-    types::{ids::*, state::*},
+    types::{encoding::FeatureLevel, ids::*, state::*},
 };
 use std::{borrow::Cow, collections::BTreeSet};
 use step::*;
@@ -85,28 +85,47 @@ pub fn owned_is_needless(group: &Group, heartbeat: &Heartbeat) -> bool {
 pub fn reconcile(draft: &mut Draft, id: &MemberId, released: Vec<Partition>) {
     let Some(group) = draft.group() else { return };
     let Some(member) = group.members.get(id) else { return };
-    if released.is_empty() && has_reached_target(group, member) {
-        debug_assert_eq!(
-            next_step(group, id, member, Vec::new(), draft),
-            None,
-            "{id} has its target"
-        );
-        return;
-    }
     let Some(step) = next_step(group, id, member, released, draft) else { return };
     record_step(draft, id, step);
 }
 
-/// Whether the member has its whole target, without a search through its partitions. Every change
-/// of what it can have raises the group epoch or revokes partitions at once, except for a regular
+/// Whether the member's unsettled partitions are all that a step can concern. Every other change of
+/// what it can have raises the group epoch or revokes partitions at once, except for a regular
 /// expression that is not resolved yet.
-fn has_reached_target(group: &Group, member: &Member) -> bool {
-    member.state == MemberState::Stable
-        && member.epoch == group.target_epoch
+fn is_current(group: &Group, member: &Member) -> bool {
+    member.epoch == group.target_epoch
         && group.epoch == group.target_epoch
-        && member.pending.is_empty()
         && !member.hands_over()
         && member.regex.as_ref().is_none_or(|r| group.regexes.contains_key(r))
+}
+
+/// A − T and T − A, in order.
+#[derive(Debug, PartialEq)]
+struct Difference<'a> {
+    unwanted: Vec<&'a Partition>,
+    missing: Vec<&'a Partition>,
+}
+
+impl<'a> Difference<'a> {
+    /// Searches the whole target only once per rebalance, and while a new one is due.
+    fn of(group: &'a Group, id: &MemberId, member: &'a Member) -> Self {
+        if !is_current(group, member) {
+            return Self::search(group, id, member);
+        }
+        let (unwanted, missing): (Vec<_>, Vec<_>) =
+            group.unsettled_at(id).partition(|p| member.assigned.contains_key(p));
+        let missing = ReachableTarget::among(group, member, missing.into_iter()).iter().collect();
+        let difference = Self { unwanted, missing };
+        debug_assert_eq!(difference, Self::search(group, id, member), "{id} is current");
+        difference
+    }
+
+    fn search(group: &'a Group, id: &MemberId, member: &'a Member) -> Self {
+        let target = ReachableTarget::of(group, id, member);
+        let mut is_assigned = contains_in_order(member.assigned.keys());
+        let missing = target.iter().filter(|p| !is_assigned(p)).collect();
+        Self { unwanted: find_unwanted(group, member, &target), missing }
+    }
 }
 
 fn next_step(
@@ -116,17 +135,14 @@ fn next_step(
     released: Vec<Partition>,
     draft: &Draft,
 ) -> Option<Reconciled> {
-    let target = ReachableTarget::of(group, id, member);
+    let Difference { unwanted, missing } = Difference::of(group, id, member);
     // Nothing waits for the partitions that were taken.
     let is_owed = |p: &&Partition| released.binary_search(p).is_err() && member.taken(p).is_none();
     let owed: Vec<&Partition> = member.pending.keys().filter(is_owed).collect();
-    let unwanted = find_unwanted(group, member, &target);
     let revoked = choose_revoked(group, member, &unwanted, !owed.is_empty(), draft);
 
     // I21 maximum: the member may still be working on a partition that it owes.
     let room = member.profile.room_beside(member.assigned.len() + owed.len());
-    let mut is_assigned = contains_in_order(member.assigned.keys());
-    let missing: Vec<&Partition> = target.iter().filter(|p| !is_assigned(p)).collect();
     // I1 one-owner: a partition with an entry in the owner map is not free, unless this step
     // releases it.
     let is_free =
@@ -141,12 +157,20 @@ fn next_step(
         .collect();
 
     // A member that confirms each partition separately is at the target once it knows all its
-    // revocations. Its removed keys do not count, or a busy group would never be stable.
+    // revocations. Removed and restarting keys do not count, or a busy group would never be stable.
     let knows_all = member.statements().is_some() && revoked.len() == unwanted.len();
-    let is_revoking = |p: &&Partition| !(knows_all && group.is_removed_key(p));
-    let state = if owed.iter().chain(&unwanted).any(is_revoking) {
+    let restarts = |p: &&Partition| {
+        member.pending.get(p).is_some_and(|x| x.is_outdated)
+            && missing.binary_search(p).is_ok()
+            && draft.has_level(FeatureLevel::V0_10)
+    };
+    let is_revoking = |p: &&Partition| !(knows_all && (group.is_removed_key(p) || restarts(p)));
+    // Only a key change gives a stable member something to do within its epoch (`safety.md` 54).
+    let state = if member.state == MemberState::Stable && is_current(group, member) {
+        MemberState::Stable
+    } else if owed.iter().chain(&unwanted).any(is_revoking) {
         MemberState::UnrevokedPartitions
-    } else if granted.len() < missing.len() {
+    } else if granted.len() + owed.iter().copied().filter(restarts).count() < missing.len() {
         MemberState::UnreleasedPartitions
     } else {
         MemberState::Stable

@@ -16,6 +16,7 @@ use crate::types::{
     encoding::{self, FeatureLevel, since_level_2, since_v0_2, since_v0_5},
     history::HistoryRecord,
     ids::*,
+    key_history::KeyHistory,
     keys::Suspension,
     partition_list,
     pause::Pause,
@@ -188,6 +189,8 @@ pub enum Record {
     DeclaredDead { member: MemberId, incarnation: Incarnation },
     /// Generations and epochs continue above Kafka's.
     EpochInherited { epoch: Epoch },
+    /// What the history has listed and omitted about key changes.
+    KeyHistory(Shared<KeyHistory>),
 }
 
 impl Record {

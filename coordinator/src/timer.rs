@@ -66,6 +66,10 @@ pub enum Timer {
     ExpireTombstones(Box<Tombstones>),
     /// Live state needs the room of the keys that were removed by this wall-clock time.
     ForgetRemovedKeys { until_ms: u64 },
+    /// Placed and removed keys may have left the members uneven.
+    ReviewKeys,
+    /// The history's next summary of key changes is due.
+    SummarizeKeys,
     /// The state budget may have room for the partitions that the target leaves out.
     CheckRoom,
     /// The load of the last 20 s is added to the history. A job does this without a decision.
@@ -138,6 +142,8 @@ impl Timer {
             | Timer::EndSuspensions { .. }
             | Timer::ExpireTombstones(_)
             | Timer::ForgetRemovedKeys { .. }
+            | Timer::ReviewKeys
+            | Timer::SummarizeKeys
             | Timer::CheckRoom
             | Timer::CloseSlot
             | Timer::EndLongPoll { .. } => false,

@@ -164,7 +164,7 @@ const STALLED_MS = 1_000;
 /** A cause that comes this long after the start of an episode gets its own, with its own time. */
 const EPISODE_MS = 5_000;
 /** Kinds of records that raise no epoch in a stable group, so that no `stable` record follows. */
-const WITHOUT_EPOCH = new Set(['rejoined', 'paused', 'resumed']);
+const WITHOUT_EPOCH = new Set(['rejoined', 'paused', 'resumed', 'keys_forgotten', 'keys_summary']);
 
 /** A member announces its leave with the time that it may still need, which is rarely of interest. */
 const causeOf = (r: HistoryRecord) =>
@@ -195,7 +195,7 @@ export function buildEpisodes(records: HistoryRecord[], lanes: Lane[], now: numb
         pause: 0,
         stalled: 0,
         took: null,
-        done: WITHOUT_EPOCH.has(r.kind),
+        done: WITHOUT_EPOCH.has(r.kind) || (r.kind === 'keys' && r.took_ms === 0),
       };
       all.push(current);
     }

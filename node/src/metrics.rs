@@ -340,8 +340,13 @@ fn add_counters(samples: &mut Samples, inner: &Inner) -> Result {
     })?;
     counter(
         "baton_rebalances_total",
-        "Rebalances (group epoch increases) started by this node as leader.",
+        "Rebalances (group epoch increases) started by this node as leader, without key changes.",
         |s| s.rebalances,
+    )?;
+    counter(
+        "baton_key_changes_total",
+        "Keys added, removed or changed by this node as leader.",
+        |s| s.key_changes,
     )?;
     counter(
         "baton_members_expired_total",

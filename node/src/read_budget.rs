@@ -8,7 +8,8 @@
 //! - A read is charged generously while its response is built, and exactly while it is sent.
 //! - Responses are built beside the threads that serve heartbeats, only a few at a time.
 //! - The oldest and the newest waiting reader take turns. The oldest has waited patiently. The newest
-//!   is the one most likely to be still there when its response is ready.
+//!   is the one most likely to be still there when its response is ready. A read in many parts keeps its
+//!   age, so readers that come and go do not delay each of them.
 //! - A client that has stalled is disconnected only if a waiting reader needs its memory.
 
 use crate::{locks::lock, panics::catch};
@@ -91,6 +92,7 @@ struct State {
 }
 
 struct Waiter {
+    began: Instant,
     bytes: usize,
     admit: oneshot::Sender<Charge>,
 }
@@ -142,6 +144,16 @@ impl ReadBudget {
         purpose: ReadPurpose,
         size: usize,
     ) -> Result<ReadClaim, TooManyReads> {
+        self.admit_part(purpose, size, Instant::now()).await
+    }
+
+    /// The same for the next part of a read that began earlier.
+    pub async fn admit_part(
+        &self,
+        purpose: ReadPurpose,
+        size: usize,
+        began: Instant,
+    ) -> Result<ReadClaim, TooManyReads> {
         if size <= SMALL_READ_MAX {
             return Ok(ReadClaim(None));
         }
@@ -154,7 +166,7 @@ impl ReadBudget {
         };
         let bytes = if class.is_large { class.share } else { BUILD_FACTOR * size };
         let (admit, mut admitted) = oneshot::channel();
-        lock(&class.state).waiting.push_back(Waiter { bytes, admit });
+        class.enqueue(Waiter { began, bytes, admit });
         class.admit_waiting();
         let end = Instant::now() + WAIT_MAX;
         while Instant::now() < end {
@@ -179,6 +191,11 @@ impl ReadBudget {
 }
 
 impl Class {
+    fn enqueue(&self, waiter: Waiter) {
+        let waiting = &mut lock(&self.state).waiting;
+        waiting.insert(waiting.partition_point(|other| other.began <= waiter.began), waiter);
+    }
+
     fn admit_waiting(self: &Arc<Self>) {
         while let Some((waiter, id)) = self.next_waiter() {
             // Outside the lock, because the charge is dropped if the reader has just gone.

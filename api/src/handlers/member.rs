@@ -63,6 +63,7 @@ pub async fn heartbeat<B: Backend>(
         wait_ms: b.wait_ms,
         client: ClientInfo { id: String::new(), host, address: b.address },
         obeys_taken: b.obeys_taken,
+        differences: b.differences,
         leaving_ms: b.leaving_ms,
         give_up: convert::give_up(b.give_up),
         singleton: b.singleton,

@@ -424,6 +424,9 @@ pub fn heartbeat_view() -> HeartbeatView {
     HeartbeatView {
         member: "m".into(),
         values: Default::default(),
+        accepts_differences: false,
+        granted: None,
+        assignment_count: None,
         member_epoch: 7,
         group_epoch: 8,
         member_state: MemberState::UnreleasedPartitions,

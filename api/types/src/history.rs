@@ -75,7 +75,7 @@ pub struct HistoryRecord {
     /// `partition` keep such records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incomplete: bool,
-    /// Duration of a completed rebalance.
+    /// Duration of a completed rebalance. 0 in a record of the kind `keys` if it needed none.
     pub took_ms: Option<u64>,
     /// Set if the member's session expired or it was taken over: the time from its last heartbeat,
     /// or from when its connection closed, until `at_ms`.

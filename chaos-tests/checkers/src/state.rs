@@ -4,6 +4,7 @@
 //! [`StateChecker::check_replica`] checks the state of a node from time to time and cannot check
 //! what only records show.
 
+mod assignments;
 mod commits;
 mod group;
 mod history;
@@ -11,10 +12,13 @@ mod incarnations;
 mod inheritance;
 mod key_options;
 mod keys;
+mod placements;
 mod releases;
+mod sinks;
 mod upcoming;
 mod waivers;
 
+pub use assignments::KnownGrants;
 pub use waivers::{Believer, Waiver};
 
 pub use group::{
@@ -98,6 +102,7 @@ pub struct StateChecker {
     sinks: SinkChecker<GroupPartition>,
     revocations: RevocationChecker,
     batches: BatchChecker,
+    assignments: assignments::AssignmentChecker,
     history: history::HistoryChecker,
     keys: keys::KeyChecker,
     key_options: key_options::KeyOptionsChecker,
@@ -142,6 +147,7 @@ impl StateChecker {
         if self.checked_at.insert((node, shard_id), index) == Some(index) {
             return Ok(());
         }
+        shard.state().groups.iter().try_for_each(|(id, g)| placements::check_unsettled(id, g))?;
         if !self.check_digest(shard_id, index, shard)? {
             return Ok(());
         }
@@ -190,6 +196,10 @@ impl StateChecker {
         let full_check = index.is_multiple_of(FULL_CHECK_INTERVAL);
         if full_check {
             self.check_digest(0, index as u64, shard)?;
+        }
+        // No digest covers these sets, so every replica's are checked.
+        for id in entry.iter().flat_map(|e| &e.batches).map(|b| &b.group) {
+            shard.group(id).iter().try_for_each(|g| placements::check_unsettled(id, g))?;
         }
         if !self.check_progress(index, shard)? {
             return Ok(());
@@ -256,11 +266,13 @@ impl StateChecker {
                 self.key_options.check_record(&b.group, r, g)?;
                 self.releases.check_record(&b.group, r, g)?;
             }
-            let before = slot.clone().filter(|_| r.is_target());
+            let places = matches!(r, Record::Keys(change) if !change.placed.is_empty());
+            let before = slot.clone().filter(|_| r.is_target() || places);
             if let Err(broken) = apply_record(&mut slot, r, &mut 0) {
                 return violation("replay", format!("{}: {broken}", b.group));
             }
             self.releases.follow_record(&b.group, r, slot.as_deref());
+            slot.iter().for_each(|g| self.assignments.follow_record(g));
             if matches!(r, Record::Joined(_) | Record::Replaced(_)) {
                 slot.iter().try_for_each(|g| check_members_have_no_holds(&b.group, g))?;
             }
@@ -386,6 +398,7 @@ impl StateChecker {
             }
         }
         check_stable_members(id, g)?;
+        placements::check_keys_targeted(id, g)?;
         check_deleted_topics_revoked(id, g)?;
         for (p, o) in &g.offsets {
             if g.topics.get(&p.topic).is_some_and(|t| t.id != o.topic_id) {
@@ -438,11 +451,7 @@ impl StateChecker {
     }
     /// Checks that the grants in a heartbeat response are committed.
     pub fn check_heartbeat_response(&mut self, group: &GroupId, v: &HeartbeatView) -> CheckResult {
-        match v
-            .assignment
-            .iter()
-            .flatten()
-            .find(|(p, t)| !self.granted.contains(&(t.0, group.clone(), (*p).clone())))
+        match v.grants().find(|(p, t)| !self.granted.contains(&(t.0, group.clone(), (*p).clone())))
         {
             Some((p, t)) => violation(
                 "answers-committed",
@@ -453,38 +462,6 @@ impl StateChecker {
             ),
             None => self.keys.check_response(v).and(self.key_options.check_response(v)),
         }
-    }
-
-    /// Checks a write that reaches the sink at once, and returns whether the sink accepts it. Only a
-    /// write under a waiver may be rejected.
-    pub fn check_write(
-        &mut self,
-        partition: &GroupPartition,
-        token: u64,
-        waiver: Option<Waiver>,
-        who: &str,
-    ) -> Result<bool, InvariantViolation> {
-        if self.waiver(token, waiver).is_some() {
-            return self.deliver_write(partition, token, who);
-        }
-        let resource = self.resource(partition, token);
-        self.sinks.write_of_owner(&resource, token, who).map(|()| true)
-    }
-
-    /// Passes a write to the sink, however old it is. Returns whether the sink accepts it.
-    pub fn deliver_write(
-        &mut self,
-        partition: &GroupPartition,
-        token: u64,
-        who: &str,
-    ) -> Result<bool, InvariantViolation> {
-        let resource = self.resource(partition, token);
-        self.sinks.register(&resource, token, who)
-    }
-
-    /// What the sink fences: a partition, or the name of a key.
-    fn resource(&self, (group, p): &GroupPartition, token: u64) -> GroupPartition {
-        (group.clone(), self.keys.resource(p, token).clone())
     }
 
     /// The number of committed grants.

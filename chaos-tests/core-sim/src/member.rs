@@ -3,6 +3,7 @@
 //! Its lease counts from the send time on its own clock. It confirms revocations by revision, and
 //! joins again with epoch 0 after its lease has expired. A *zombie* ignores its lease.
 
+mod differences;
 mod statements;
 mod upcoming;
 
@@ -10,6 +11,7 @@ use crate::plan::Ms;
 use baton_checkers::state::Waiver;
 use baton_coordinator::{command::*, types::ids::*, types::state::MemberMetadata};
 use baton_testkit::Rng;
+use differences::Differences;
 use statements::Statements;
 use std::collections::{BTreeMap, BTreeSet};
 use upcoming::Upcoming;
@@ -119,6 +121,7 @@ pub struct HttpMember {
     pub commit_seq: u64,
     pub statements: Statements,
     pub upcoming: Upcoming,
+    pub differences: Differences,
 }
 
 impl HttpMember {
@@ -177,6 +180,7 @@ impl HttpMember {
             commit_seq: 0,
             statements: Statements::default(),
             upcoming: Upcoming::default(),
+            differences: Differences::of_process(incarnation >> 96),
         }
     }
     /// Changes the subscription.
@@ -232,6 +236,7 @@ impl HttpMember {
         let leaves = self.is_leaving() && phase == HttpMemberPhase::Joining;
         self.forget_statements();
         self.upcoming.discard();
+        self.differences.forget();
         self.owned.clear();
         self.target.clear();
         self.stopping = false;
@@ -344,7 +349,7 @@ impl HttpMember {
             prepared: self.upcoming.reports(local_now),
             ..Heartbeat::default()
         };
-        let heartbeat = self.add_statements(heartbeat, local_now);
+        let heartbeat = self.shorten(self.add_statements(heartbeat, local_now));
         Command::Heartbeat(if send_subscription {
             self.preferences.add_to(heartbeat)
         } else {
@@ -416,6 +421,7 @@ impl HttpMember {
         if local_now >= sent + v.lease_ms {
             return; // The lease has already expired.
         }
+        let Some(v) = &self.complete(v) else { return };
         // Only a zombie still owns partitions after its deadline. The new lease does not cover those
         // that the response omits.
         if local_now >= self.deadline

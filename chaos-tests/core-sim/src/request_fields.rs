@@ -47,7 +47,7 @@ fields! {
     Heartbeat: member incarnation epoch predecessor_dead authenticated instance_id rack capacity
         rebalance_timeout_ms subscribed_topics subscribed_regex assignor owned assignment_revision
         wait_ms obeys_taken leaving_ms give_up singleton profile hands_over prepared poll load
-        stalled / skip client;
+        stalled differences / skip client;
     Profile: prepares max_partitions pools;
     Leave: member incarnation assignment_revision is_static;
     CommitMember: member incarnation commit_seq;

@@ -44,7 +44,8 @@ pub fn narrow(part: &mut GroupView, whole: &GroupView, focus: &Focus) {
 fn must_release_first(member: &MemberView) -> bool {
     match member.kind {
         MemberType::Http => {
-            member.max_partitions.is_some() && member.member_state != MemberState::Stable
+            let is_stable = member.member_state == MemberState::Stable;
+            member.max_partitions.is_some() && !(is_stable && member.pending_revocation.is_empty())
         }
         _ => member.member_state == MemberState::UnrevokedPartitions,
     }

@@ -269,6 +269,9 @@ pub struct Heartbeat {
     /// All partitions that the member is not working on. The leader keeps them in memory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalled: Vec<StallReport>,
+    /// The response may list only the grants since `assignment_revision`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub differences: bool,
 }
 
 /// How the preparation of a partition has ended.

@@ -52,6 +52,9 @@ pub enum Response {
     HistoryAt {
         first: u64,
         next: u64,
+        /// The summary of the key changes that no record covers yet.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        unwritten: Option<Box<HistoryRecord>>,
     },
     /// The requested history records.
     History(Vec<HistoryRecord>),
@@ -93,14 +96,15 @@ pub struct HeartbeatView {
     /// request.
     pub lease_ms: u64,
     pub assignment_revision: AssignmentRevision,
-    /// All assigned partitions with their tokens. None if the request named the current revision.
+    /// All assigned partitions with their tokens. None if the request named the current revision,
+    /// or if `granted` is set.
     pub assignment: Option<BTreeMap<Partition, FencingToken>>,
     /// Partitions that the member must stop using, and confirm with this `assignment_revision`.
     pub pending_revocation: BTreeSet<Partition>,
     /// Partitions whose lease is not renewed: the member must stop at their last deadline
     /// (`safety.md` 14).
     pub taken: BTreeSet<Partition>,
-    /// The ids of the topics in `assignment` and `upcoming`.
+    /// The ids of the topics in `assignment`, `granted` and `upcoming`.
     pub topic_ids: BTreeMap<TopicName, u128>,
     /// The longest time that this response may have waited as a long poll, ms.
     pub waited_at_most_ms: u64,
@@ -110,10 +114,10 @@ pub struct HeartbeatView {
     /// The leader records what members state about their partitions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_statements: bool,
-    /// The names of the keys in `assignment` and `upcoming`, by number.
+    /// The names of the keys in `assignment`, `granted` and `upcoming`, by number.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<i32, KeyName>,
-    /// All partitions that the member is asked to prepare, if `assignment` is set.
+    /// All partitions that the member is asked to prepare, if its revision is not current.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub upcoming: BTreeMap<Partition, UpcomingView>,
     /// The group is balanced by load, so the member should report it.
@@ -126,6 +130,21 @@ pub struct HeartbeatView {
     /// The values of the keys whose grants or preparations are newer than the request's revision.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub values: BTreeMap<i32, KeyValue>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_differences: bool,
+    /// The assigned partitions that are newer than the request's revision (`safety.md` 55).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub granted: Option<BTreeMap<Partition, FencingToken>>,
+    /// With `granted`, the number of all assigned partitions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assignment_count: Option<u64>,
+}
+
+impl HeartbeatView {
+    /// The grants that the response lists: the whole assignment, or its new part.
+    pub fn grants(&self) -> impl Iterator<Item = (&Partition, &FencingToken)> {
+        self.assignment.iter().chain(&self.granted).flatten()
+    }
 }
 
 /// Partitions that a group's target leaves out, because there is no room for them.

@@ -8,7 +8,8 @@ use crate::{
     command::*,
     credentials::{has_masked_secret, is_mask_of},
     draft::Draft,
-    records::KeysChanged,
+    reconcile::unchanged_step,
+    records::{KeysChanged, Reconciled, Record},
     types::{ids::*, keys::*, pools::*, state::*},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,10 +111,16 @@ pub fn check_limits(table: &KeyTable, record: &KeysChanged) -> Result<(), GroupE
     if record.pools.is_empty() {
         return Ok(());
     }
-    let stays = |number: &i32| !removed.contains(number) && !record.pools.contains_key(number);
-    let kept = table.pools().iter().filter(|(number, _)| stays(number));
-    let pools: BTreeSet<&PoolName> = kept.chain(&record.pools).map(|(_, pool)| pool).collect();
-    if pools.len() > GROUP_POOLS_MAX {
+    let mut growth: BTreeMap<&PoolName, isize> = BTreeMap::new();
+    for pool in removed.iter().chain(record.pools.keys()).filter_map(|n| table.pools().get(n)) {
+        *growth.entry(pool).or_default() -= 1;
+    }
+    record.pools.values().for_each(|pool| *growth.entry(pool).or_default() += 1);
+    let sizes = table.pool_sizes();
+    let size = |pool: &PoolName| sizes.get(pool).map_or(0, |size| *size as isize);
+    let before = growth.keys().filter(|pool| size(pool) > 0).count();
+    let after = growth.iter().filter(|(pool, more)| size(pool) + **more > 0).count();
+    if sizes.len() - before + after > GROUP_POOLS_MAX {
         return exceeded("pools of the group", GROUP_POOLS_MAX);
     }
     Ok(())
@@ -140,8 +147,8 @@ pub fn reason_for_force(
 }
 
 /// Revokes the keys whose values are about to change. A static member that is away gets new tokens
-/// when it returns.
-pub fn revoke_changed(draft: &mut Draft, record: &KeysChanged) {
+/// when it returns. The members keep their states unless the change is a rebalance.
+pub fn revoke_changed(draft: &mut Draft, record: &KeysChanged, is_rebalance: bool) {
     let Some(group) = draft.group() else { return };
     let mut revocations: BTreeMap<MemberId, Vec<Partition>> = BTreeMap::new();
     for partition in record.values.keys().copied().map(key_partition) {
@@ -152,6 +159,13 @@ pub fn revoke_changed(draft: &mut Draft, record: &KeysChanged) {
         }
     }
     for (member, revoked) in revocations {
-        revoke(draft, member, revoked);
+        match draft.member(&member).filter(|_| !is_rebalance) {
+            Some(m) => {
+                let revision = AssignmentRevision(draft.next_token(0));
+                let step = Reconciled { revision, revoked, ..unchanged_step(&member, m) };
+                draft.add_record(Record::Reconciled(Box::new(step)));
+            }
+            None => revoke(draft, member, revoked),
+        }
     }
 }

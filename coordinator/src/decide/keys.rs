@@ -1,14 +1,17 @@
 //! Named keys: changes of a group's table, and requests that name keys.
 //!
-//! A change only decides which keys exist. Targets and reconciliation then treat them like all
-//! partitions, and replay frees the number of a removed key when its owner has released it.
+//! A change decides which keys exist, and either places them or starts a rebalance. Reconciliation
+//! treats them like all partitions, and replay frees the number of a removed key when its owner has
+//! released it.
 
 use super::{
     conversion,
     errors::*,
     key_options::{self, NewOptions},
     metadata::{Bump, refresh_metadata},
-    offsets, removed_keys, returning_keys, suspension,
+    offsets,
+    placement::{self, Placed, REVIEW_KEYS_MS},
+    removed_keys, returning_keys, suspension,
     target::update_target,
 };
 use crate::{
@@ -16,7 +19,11 @@ use crate::{
     draft::{Context, Draft, Effect},
     health::HealthChange,
     records::{KeysChanged, Record},
-    types::{history_kind::HistoryKind, ids::*, keys::*, pools::default_pool, state::*},
+    timer::Timer,
+    types::{
+        history_kind::HistoryKind, ids::*, key_history::KeyCounts, keys::*, pools::default_pool,
+        state::*,
+    },
 };
 use std::collections::BTreeSet;
 
@@ -67,7 +74,8 @@ fn apply(draft: &mut Draft, group: &GroupId, change: &KeysChange) -> Result<Resp
             draft.create_group(group);
         }
         conversion::upgrade(draft, group, 0)?;
-        record_change(draft, group, record, &view, sender);
+        let placed = placement::place(draft, &record);
+        record_change(draft, group, (record, placed), &view, sender);
         removed_keys::expire(draft);
     }
     let number = |name| draft.group()?.number_of(name);
@@ -218,13 +226,42 @@ fn check_change(
     Ok(())
 }
 
+/// Without `placed`, the change is a rebalance.
 fn record_change(
     draft: &mut Draft,
     group: &GroupId,
-    record: KeysChanged,
+    (record, placed): (KeysChanged, Option<Placed>),
     view: &KeysChangeView,
     sender: &str,
 ) {
+    let (before, history) = (draft.key_history(), describe_change(draft, &record, view, sender));
+    let (added, removed) = (view.added.count, view.removed.count);
+    let counts =
+        KeyCounts { added, removed, changed: record.put.len() as u64 - added, forgotten: 0 };
+    let is_rebalance = placed.is_none();
+    key_options::revoke_changed(draft, &record, is_rebalance);
+    let placed = placed.unwrap_or_default();
+    if !placed.is_empty() {
+        draft.effects.push(Effect::ArmIfAbsent(Timer::ReviewKeys, REVIEW_KEYS_MS));
+    }
+    draft.add_record(Record::Keys(Box::new(KeysChanged { placed, ..record })));
+    if is_rebalance {
+        draft.raise_epoch();
+    }
+    // No `stable` record follows a placement, so its own record says that it is complete.
+    let history = HistoryRecord { took_ms: (!is_rebalance).then_some(0), ..history };
+    draft.add_key_history(before, history, counts);
+    if is_rebalance {
+        refresh_metadata(draft, group, Bump::Done);
+    }
+}
+
+fn describe_change(
+    draft: &Draft,
+    record: &KeysChanged,
+    view: &KeysChangeView,
+    sender: &str,
+) -> HistoryRecord {
     let parts = [
         ("added", &view.added),
         ("removed", &view.removed),
@@ -241,13 +278,12 @@ fn record_change(
         let names = view.returned.iter().map(|k| k.key.as_str());
         texts.push(format!("restored {}", list_names(names, view.returned_count)));
     }
-    key_options::revoke_changed(draft, &record);
-    draft.add_record(Record::Keys(Box::new(record)));
-    draft.bump_epoch(HistoryKind::Keys, format!("{sender} {}", texts.join("; ")), None);
     let mut named = BTreeSet::new();
-    let names = parts.iter().flat_map(|(_, keys)| &keys.first);
-    draft.name_keys(names.filter(|name| named.insert(*name)).cloned());
-    refresh_metadata(draft, group, Bump::Done);
+    let names = parts.iter().flat_map(|(_, keys)| &keys.first).filter(|name| named.insert(*name));
+    HistoryRecord {
+        keys: names.take(NAMED_KEYS_MAX).cloned().collect(),
+        ..draft.history_record(HistoryKind::Keys, format!("{sender} {}", texts.join("; ")))
+    }
 }
 
 /// A member joins for a singleton job. The job is the group's only key, and has the group's name.
@@ -268,7 +304,7 @@ pub fn add_singleton(
     let (record, view) = difference(Some(g), table, &change);
     let record = KeysChanged { is_singleton: true, ..record };
     if view.added.count > 0 {
-        record_change(draft, group, record, &view, member.as_str());
+        record_change(draft, group, (record, None), &view, member.as_str());
     } else if !table.is_singleton {
         draft.add_record(Record::Keys(Box::new(record)));
     }

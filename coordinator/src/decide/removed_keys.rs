@@ -7,7 +7,10 @@ use crate::{
     command::{RemovedKeyView, Response},
     draft::{Context, Draft},
     records::Record,
-    types::{history_kind::HistoryKind, ids::KeyName, keys::*, sizes::OFFSET_BYTES, state::Group},
+    types::{
+        history_kind::HistoryKind, ids::KeyName, key_history::KeyCounts, keys::*,
+        sizes::OFFSET_BYTES, state::Group,
+    },
 };
 
 /// The timestamp for this number of keys that are removed now. Returns `None` if they cannot be kept,
@@ -47,7 +50,9 @@ pub fn forget(draft: &mut Draft, until_ms: u64) {
     let old = group.removed_keys.oldest_first().take_while(|(at, _)| at.wall_ms <= until_ms);
     let Some((last, (at, _))) = old.enumerate().last() else { return };
     let cause = format!("the state budget needs the room of removed keys: {} forgotten", last + 1);
-    draft.add_history(HistoryKind::KeysForgotten, cause, None);
+    let record = draft.history_record(HistoryKind::KeysForgotten, cause);
+    let counts = KeyCounts { forgotten: last as u64 + 1, ..KeyCounts::default() };
+    draft.add_key_history(draft.key_history(), record, counts);
     draft.add_record(Record::RemovedKeysExpired { time_ms: at.time_ms });
 }
 

@@ -2,6 +2,7 @@
 
 use super::{
     given_up::forget_given_up,
+    late_keys::follow_keys,
     load::record_moves,
     upcoming::{OutdatedTopics, keep_unprepared, move_prepared, record_planned},
     withheld::{explain_withheld, group_to_assign},
@@ -241,11 +242,6 @@ pub fn apply_computed_target(draft: &mut Draft, epoch: Epoch, target: &NextTarge
     if epoch <= group.target_epoch || epoch > group.epoch || group.members.is_empty() || is_paused {
         return;
     }
-    // Other groups have taken the room since the job began. The next job leaves the partitions out.
-    let partitions = assignment.values().map(|set| set.len() as u64).sum();
-    if !draft.context.room.fits_partitions(group, partitions) {
-        return;
-    }
     let current_id = |m: &MemberId| {
         if group.members.contains_key(m) {
             return Some(m.clone());
@@ -258,12 +254,22 @@ pub fn apply_computed_target(draft: &mut Draft, epoch: Epoch, target: &NextTarge
         .filter_map(|(m, partitions)| Some((current_id(m)?, partitions.clone())))
         .collect();
     let kept = keep_unprepared(group, &target.planned, current_id, &mut assignment);
-    // Otherwise each new key or member of a large group would write all partitions to the log.
+    let has_all_keys = follow_keys(group, target, &mut assignment);
+    // Other groups have taken the room since the job began. The next job leaves the partitions out.
+    let partitions = assignment.values().map(|set| set.len() as u64).sum();
+    if !draft.context.room.fits_partitions(group, partitions) {
+        return;
+    }
+    // Otherwise each new member of a large group would write all partitions to the log.
     let record = match TargetChanged::between(&group.target, &assignment, epoch, inputs) {
         Some(change) => Record::TargetChanged(Box::new(change)),
         None => Record::Target { epoch, assignment, inputs: inputs.clone() },
     };
     record_target(draft, record, target);
+    if !has_all_keys && draft.group().is_some_and(|g| g.epoch == epoch) {
+        let cause = "keys have changed while the target was computed".into();
+        draft.bump_epoch(HistoryKind::Balancing, cause, None);
+    }
     // A static member's leave raises no epoch.
     if let Some(group) = draft.group().filter(|g| g.epoch == epoch && !kept.is_empty()) {
         let cause = format!("the next owner of {} is no longer prepared", group.labels(&kept));

@@ -14,13 +14,18 @@ const LISTED_MAX: usize = 25_000;
 pub struct Moves {
     pub listed: Vec<Moved>,
     pub count: usize,
+    /// Key changes do not explain all moves and revocations.
+    pub has_other_cause: bool,
 }
 
 impl Moves {
     /// Adds the moves of a record. `group` is the group before it.
     pub fn add(&mut self, group: &Group, record: &Record) {
+        let key_history = group.history.keys.as_ref();
+        let has_other_cause = |p: &Partition| key_history.is_none_or(|h| !h.explains(group, p));
         let mut add = |p: &Partition, from: Option<&MemberId>, to: Option<&MemberId>| {
             self.count += 1;
+            self.has_other_cause = self.has_other_cause || has_other_cause(p);
             if self.count <= LISTED_MAX {
                 self.listed.push(Moved::new(group, p, from, to));
             }
@@ -38,6 +43,7 @@ impl Moves {
                 let granted: BTreeSet<&Partition> = r.granted.iter().map(|(p, _)| p).collect();
                 r.released.iter().filter(|p| !granted.contains(p)).for_each(free);
                 granted.into_iter().for_each(|p| add(p, owner(p), Some(&r.member)));
+                self.has_other_cause |= r.revoked.iter().any(has_other_cause);
             }
             Record::Replaced(r) if r.old != r.new => {
                 r.tokens.iter().for_each(|(p, _)| add(p, Some(&r.old), Some(&r.new)))

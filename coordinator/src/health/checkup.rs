@@ -183,7 +183,7 @@ impl Checkup {
     ///
     /// A partition that has failed on two members counts against neither, and an excused give-up
     /// does not count at all.
-    fn doubts(&self, group: &Group) -> BTreeMap<MemberId, Doubt> {
+    pub fn doubts(&self, group: &Group) -> BTreeMap<MemberId, Doubt> {
         let health = &self.health;
         let works = |m: &Member| health.works(group, m);
         let own_failures = health.failures(group).filter(|(p, stall)| {

@@ -14,6 +14,14 @@ impl<'a> ReachableTarget<'a> {
     /// partitions that no longer exist, and without those that it has just given up. A key outside
     /// its pools stays until it is handed over, but is never granted (`safety.md` 51).
     pub fn of(group: &'a Group, id: &MemberId, member: &Member) -> Self {
+        Self::among(group, member, group.target.get(id).into_iter().flatten())
+    }
+    /// The same for a sorted part of the member's target.
+    pub fn among(
+        group: &'a Group,
+        member: &Member,
+        targeted: impl Iterator<Item = &'a Partition>,
+    ) -> Self {
         let mut topic: Option<(&'a TopicName, i32)> = None;
         let exists = |p: &&'a Partition| {
             // The target is sorted, so each topic is looked up once.
@@ -29,7 +37,7 @@ impl<'a> ReachableTarget<'a> {
                 group.is_foreign(&member.profile, p) && !member.assigned.contains_key(p);
             exists && !is_barred && !group.awaits_other_owner(member, p)
         };
-        Self(group.target.get(id).into_iter().flatten().filter(exists).collect())
+        Self(targeted.filter(exists).collect())
     }
     pub fn iter(&self) -> impl Iterator<Item = &'a Partition> {
         self.0.iter().copied()

@@ -1,8 +1,8 @@
 //! The record that changes the keys of a group.
 
 use crate::types::{
-    encoding::{since_v0_4, since_v0_9},
-    ids::{KeyName, KeyValue, PoolName},
+    encoding::{since_v0_4, since_v0_9, since_v0_10},
+    ids::{KeyName, KeyValue, MemberId, PoolName},
     keys::RemovalTime,
 };
 use serde::{Deserialize, Serialize};
@@ -28,4 +28,7 @@ pub struct KeysChanged {
     /// The new pools of keys in `put`.
     #[serde(default, with = "since_v0_9", skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: BTreeMap<i32, PoolName>,
+    /// The numbers of the keys that each member's target gains or loses, if no rebalance follows.
+    #[serde(default, with = "since_v0_10", skip_serializing_if = "BTreeMap::is_empty")]
+    pub placed: BTreeMap<MemberId, Vec<i32>>,
 }

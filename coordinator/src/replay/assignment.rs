@@ -62,13 +62,17 @@ pub(super) fn reconciled(
         m.assigned.insert(p.clone(), grant);
         use_preparation(m, p, reconciled.revision);
     }
+    m.note_grants(reconciled.revision, &reconciled.granted);
     (m.epoch, m.previous_epoch, m.state, m.assignment_revision) =
         (reconciled.epoch, reconciled.previous_epoch, reconciled.state, reconciled.revision);
     if let (Some(s), Some(step)) = (&mut m.streams, &reconciled.standby) {
         (s.standby, s.revoked_standby) = (step.assigned.clone(), step.revoked.clone());
         s.revoked_at = reconciled.revision;
     }
-    free_removed_keys(group, reconciled.released.iter());
+    let Reconciled { member, released, revoked, granted, .. } = reconciled;
+    let changed = released.iter().chain(revoked).chain(granted.iter().map(|(p, _)| p));
+    group.update_unsettled(member, changed);
+    free_removed_keys(group, released.iter());
     Ok(())
 }
 
@@ -133,7 +137,7 @@ pub(super) fn regranted(
             ),
         });
     }
-    m.assignment_revision = revision;
+    (m.assignment_revision, m.recent_grants) = (revision, Default::default());
     for (p, token) in tokens {
         advance_token(token.0, last_token)?;
         let x = m.assigned.get_mut(p).ok_or_else(|| missing(format!("{p} of {member}")))?;

@@ -25,7 +25,8 @@ pub fn apply_classic_record(
         ClassicRecord::Upgraded { revision, members, topics, metadata_revision } => {
             (group.topics, group.target_topics, group.metadata_revision) =
                 (topics.clone(), topics.clone(), *metadata_revision);
-            return upgraded(group, *revision, members, last_token);
+            return upgraded(group, *revision, members, last_token)
+                .map(|()| group.rebuild_unsettled());
         }
         ClassicRecord::Downgraded(new) => return downgraded(group, new),
         _ => {}
@@ -266,6 +267,7 @@ fn converted_member(
         streams: None,
         profile: Default::default(),
         upcoming: Default::default(),
+        recent_grants: Default::default(),
     }
 }
 
@@ -306,6 +308,7 @@ fn downgraded(group: &mut Group, new: &DowngradedGroup) -> Result<(), Violation>
     group.regexes.clear();
     group.owners.clear();
     group.target.clear();
+    group.unsettled.clear();
     group.target_topics.clear();
     group.topics.clear();
     Ok(())

@@ -48,6 +48,29 @@ pub(super) fn keys_changed(group: &mut Group, change: &KeysChanged) -> Result<()
     restore_keys(group, change);
     set_values(group, change);
     set_pools(group, change);
+    place_keys(group, change)
+}
+
+/// A target gains the keys that exist after the change, and loses the others (`safety.md` 54).
+fn place_keys(group: &mut Group, change: &KeysChanged) -> Result<(), Violation> {
+    for (id, numbers) in &change.placed {
+        let partitions = Vec::from_iter(numbers.iter().copied().map(key_partition));
+        group.members.get(id).ok_or_else(|| missing(format!("member {id} of the target")))?;
+        let mut target = group.target.get(id).cloned().unwrap_or_default();
+        for p in &partitions {
+            let exists = group.has_partition(p);
+            if target.contains(p) == exists {
+                return Err(broken(format!("the target of {id} cannot gain or lose {p}")));
+            }
+            target.set(p, exists);
+        }
+        group.target.insert(id.clone(), target);
+        group.update_unsettled(id, partitions.iter());
+    }
+    // The last target may be from before the group's first key.
+    if let Some(topic) = group.topics.get(keys_topic()).filter(|_| !change.placed.is_empty()) {
+        group.target_topics.insert(keys_topic().clone(), topic.clone());
+    }
     Ok(())
 }
 
@@ -148,6 +171,7 @@ fn follow_suspensions(group: &mut Group, numbers: &[i32]) {
     {
         *target = target.iter().filter(|p| !is_suspended(p)).cloned().collect();
     }
+    group.rebuild_unsettled();
     restart_numbers(group, numbers);
 }
 

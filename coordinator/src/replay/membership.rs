@@ -57,6 +57,7 @@ pub(super) fn removed(
         let own = place.iter().filter(|p| !group.is_foreign(&m.profile, p));
         group.target.insert(member.clone(), own.cloned().collect());
     }
+    group.unsettled.remove(member);
     forget_instance(group, m.instance_id.as_ref(), member);
     count_regex_subscriber(group, m.regex.as_ref(), None);
     if m.is_kafka() {
@@ -135,6 +136,8 @@ pub(super) fn replaced(
     (m.incarnation, m.draining, m.upcoming) = (replaced.incarnation, false, Default::default());
     (m.session_advertised_ms, m.session_enforced_ms) = (replaced.session_ms, replaced.session_ms);
     group.members.insert(replaced.new.clone(), m);
+    group.unsettled.remove(&replaced.old);
+    group.rebuild_unsettled_at(&replaced.new);
     regranted(group, &replaced.new, replaced.revision, &replaced.tokens, last_token)
 }
 
@@ -226,6 +229,7 @@ pub(super) fn joined(
         streams: None,
         profile: Default::default(),
         upcoming: Default::default(),
+        recent_grants: Default::default(),
     };
     set_metadata(&mut m, &joined.metadata);
     if let Some(other) = group.members.values().next().filter(|o| o.subscribed == m.subscribed) {
@@ -241,12 +245,12 @@ pub(super) fn joined(
     set_instance(group, m.instance_id.as_ref(), &joined.member)?;
     count_regex_subscriber(group, None, m.regex.as_ref());
     revoke_unfreed_partitions(group, &mut m, joined)?;
+    group.members.insert(joined.member.clone(), m.into());
+    group.rebuild_unsettled_at(&joined.member);
     if joined.protocol == Protocol::Consumer {
-        group.members.insert(joined.member.clone(), m.into());
         return Ok(()); // Kafka members have no incarnation
     }
     fence_earlier_incarnations(group, joined);
-    group.members.insert(joined.member.clone(), m.into());
     free_removed_keys(group, joined.freed.iter());
     Ok(())
 }

@@ -99,6 +99,7 @@ fn apply_to_group(
         Record::Offset(offset) => offset_committed(group, offset),
         Record::OffsetsRemoved { topic } => group.offsets.retain(|p, _| p.topic != *topic),
         Record::History(h) => history_added(group, h),
+        Record::KeyHistory(keys) => group.history.keys = Some(keys.clone()),
         Record::Quarantined { reason } => group.quarantined = Some(reason.clone()),
         Record::Paused(pause) => group.pause = Some(*pause),
     }
@@ -213,6 +214,7 @@ fn place_taken(group: &mut Group, from: &MemberId, to: &MemberId) -> Result<(), 
     }
     let place = group.target.remove(from).ok_or_else(|| missing(format!("the place of {from}")))?;
     group.target.insert(to.clone(), place);
+    group.rebuild_unsettled_at(to);
     let member = member_mut(group, to)?;
     if member.state == MemberState::Stable {
         member.state = MemberState::UnreleasedPartitions; // its next heartbeat grants the partitions
@@ -240,6 +242,7 @@ fn target_computed(
         group.target.get(m).filter(|old| *old == partitions).unwrap_or(partitions).clone()
     };
     group.target = assignment.iter().map(|(m, ps)| (m.clone(), set(m, ps))).collect();
+    group.rebuild_unsettled();
     Ok(())
 }
 
@@ -247,11 +250,13 @@ fn target_changed(group: &mut Group, change: &TargetChanged) -> Result<(), Viola
     begin_target(group, change.epoch, &change.toggled, &change.inputs)?;
     for m in &change.dropped {
         group.target.remove(m).ok_or_else(|| missing(format!("the target of {m}")))?;
+        group.rebuild_unsettled_at(m);
     }
     for (m, toggled) in &change.toggled {
         let before = group.target.get(m);
         let target = before.map_or_else(|| toggled.clone(), |b| b.symmetric_difference(toggled));
         group.target.insert(m.clone(), target);
+        group.update_unsettled(m, toggled.iter());
     }
     Ok(())
 }

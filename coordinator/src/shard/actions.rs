@@ -38,8 +38,10 @@ pub struct ShardStats {
     pub heartbeats: u64,
     /// Committed offsets.
     pub commits: u64,
-    /// Increases of a group epoch.
+    /// Increases of a group epoch, other than by a key change.
     pub rebalances: u64,
+    /// Keys that were added, removed or changed.
+    pub key_changes: u64,
     pub proposals: u64,
     /// Members that were removed because their session expired.
     pub expired: u64,

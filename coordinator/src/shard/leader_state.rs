@@ -69,6 +69,8 @@ pub(super) struct ReplayedBatch {
     pub(super) members: BTreeSet<MemberId>,
     /// Those of them whose sessions restart.
     pub(super) renewed: BTreeSet<MemberId>,
+    /// It changes only keys and the assignments of the members that it names.
+    pub(super) is_local: bool,
 }
 
 /// A new leader starts a retention sweep after this time, because topics may have been deleted

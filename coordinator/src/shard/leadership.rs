@@ -277,7 +277,7 @@ impl Shard {
                 refresh_group(leader, id, g, &self.metadata, &self.limits, now);
             }
             classic::follow_batch(leader, &mut self.out, id, group, &self.limits, now);
-            wake_long_polls(leader, id, group, &batch.members, &self.limits, now);
+            wake_long_polls(leader, &batch, group, &self.limits, now);
             if group.is_none() {
                 leader.groups.remove(id);
             }

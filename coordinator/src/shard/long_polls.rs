@@ -8,13 +8,14 @@ use super::{
     actions::{Action, Now},
     fields::Shard,
     leader_group::LongPoll,
-    leader_state::{LeaderState, PendingResponse},
+    leader_state::{LeaderState, PendingResponse, ReplayedBatch},
     queued::{CommandSource, QueuedCommand},
 };
 use crate::{
     command::*,
     decide,
     draft::Effect,
+    records::Record,
     timer::Timer,
     types::{config::Limits, ids::*, state::*},
 };
@@ -157,8 +158,21 @@ pub(super) fn end_earlier_long_poll(
     }
 }
 
+/// Whether the record can be news only for the members that it names, and for those that wait for a
+/// partition that it releases.
+pub(super) fn is_local(record: &Record) -> bool {
+    matches!(
+        record,
+        Record::Keys(_)
+            | Record::Reconciled(_)
+            | Record::History(_)
+            | Record::KeyHistory(_)
+            | Record::RemovedKeysExpired { .. }
+            | Record::Offset(_)
+    )
+}
+
 /// Decides the long polls of a changed group again, because there may be news for their members.
-/// `changed` are the members that the batch names.
 ///
 /// In a large group, members that only get a new epoch keep waiting. Otherwise each join would
 /// cost a record and a response for every member at once, and other groups would wait. Members
@@ -166,12 +180,20 @@ pub(super) fn end_earlier_long_poll(
 /// keeps new heartbeats from timing out behind thousands of long polls.
 pub(super) fn wake_long_polls(
     leader: &mut LeaderState,
-    id: &GroupId,
+    batch: &ReplayedBatch,
     group: Option<&Group>,
-    changed: &BTreeSet<MemberId>,
     limits: &Limits,
     now: Now,
 ) {
+    let ReplayedBatch { group: id, members: changed, .. } = batch;
+    // Such a group has only HTTP members, and none of them waits for its turn to be woken.
+    let is_simple = |g: &&Group| {
+        g.keys.is_some() && (g.rebalancing_since.is_none() || !limits.is_large(g.members.len()))
+    };
+    if let Some(g) = group.filter(|_| batch.is_local).filter(is_simple) {
+        let moving = g.unsettled.keys().filter(|member| can_move(g, member));
+        return requeue(leader, id, changed.iter().chain(moving).cloned().collect(), now);
+    }
     let shrinking = group.filter(|_| leader.group(id).is_shrinking);
     let keeps_response = |member: &MemberId, poll: &LongPoll| {
         shrinking.is_some_and(|g| poll.outlasts_leave(g)) && !changed.contains(member)
@@ -231,14 +253,10 @@ fn next_step(group: &Group, id: &MemberId) -> NextStep {
     else {
         return NextStep::Now;
     };
-    let mut assigned = member.assigned.keys().peekable();
-    let target = group.target.get(id).into_iter().flat_map(|partitions| partitions.iter());
-    let mut missing = target.filter(|p| assigned.next_if_eq(p).is_none()).peekable();
-    let is_complete = missing.peek().is_none();
-    let can_grant = missing.any(|p| !group.owners.contains_key(p));
+    let (can_move, is_complete) = (can_move(group, id), !group.unsettled.contains_key(id));
     match member.kind() {
-        MemberKind::Http if can_grant || assigned.peek().is_some() => NextStep::Move,
-        _ if can_grant || assigned.peek().is_some() => NextStep::Now,
+        MemberKind::Http if can_move => NextStep::Move,
+        _ if can_move => NextStep::Now,
         MemberKind::Http if is_complete => NextStep::None,
         MemberKind::Http => NextStep::AfterRelease,
         MemberKind::Consumer if is_complete && member.state == MemberState::Stable => {
@@ -246,6 +264,12 @@ fn next_step(group: &Group, id: &MemberId) -> NextStep {
         }
         MemberKind::Consumer | MemberKind::Classic(_) | MemberKind::Streams(_) => NextStep::Now,
     }
+}
+
+/// Whether a partition of the member's target is free, or the member has one outside its target.
+fn can_move(group: &Group, id: &MemberId) -> bool {
+    let is_own = |owner: &Owner| owner.member == *id && owner.state == OwnerState::Assigned;
+    group.unsettled_at(id).any(|p| group.owners.get(p).is_none_or(is_own))
 }
 
 /// Decides all long polls of a group again.

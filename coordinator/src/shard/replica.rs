@@ -4,7 +4,7 @@ use super::{
     actions::{Action, ChangedGroup},
     fields::{EntryId, Shard},
     leader_state::{InFlight, ReplayedBatch},
-    long_polls::respond_or_wait,
+    long_polls::{is_local, respond_or_wait},
     sessions::restarts_session,
     timer_updates::members_of,
 };
@@ -60,7 +60,17 @@ impl Shard {
         match outcome {
             BatchOutcome::Applied => {
                 self.stats.commits += count(|r| matches!(r, Record::Offset { .. }));
-                self.stats.rebalances += count(|r| matches!(r, Record::Epoch { .. }));
+                let mut follows_keys = false;
+                for record in &batch.records {
+                    match record {
+                        Record::Keys(k) => {
+                            self.stats.key_changes += (k.put.len() + k.removed.len()) as u64
+                        }
+                        Record::Epoch { .. } if !follows_keys => self.stats.rebalances += 1,
+                        _ => {}
+                    }
+                    follows_keys = matches!(record, Record::Keys(_));
+                }
                 self.stats.expired +=
                     count(|r| matches!(r, Record::History(h) if h.kind == HistoryKind::Expired));
             }
@@ -105,7 +115,9 @@ impl Shard {
                     || restarts_session(id, before.as_deref(), group)
             };
             let renewed = members.iter().filter(is_renewed).cloned().collect();
-            leader.changed.push(ReplayedBatch { group: b.group.clone(), members, renewed });
+            let is_local = *outcome == BatchOutcome::Applied && b.records.iter().all(is_local);
+            let group = b.group.clone();
+            leader.changed.push(ReplayedBatch { group, members, renewed, is_local });
         }
     }
 

@@ -113,9 +113,21 @@ pub(super) fn arm_group(leader: &mut LeaderState, id: &GroupId, group: &Group, n
     arm_pause(leader, id, group, now);
     load::arm_slot(leader, id, group, now);
     health::arm_timers(leader, id, group, now);
+    if group.history.keys.is_some() {
+        leader.timers.arm(id, Timer::ReviewKeys, now.mono_ms + decide::REVIEW_KEYS_MS);
+    }
+    arm_summary(leader, id, group, now);
     follow_withheld(leader, id, group, now);
     arm_next_moves(leader, id, group, now);
     arm_assign(leader, id, Some(group), now.mono_ms);
+}
+
+/// Starts the timer of the history's next summary, if key changes have been omitted.
+fn arm_summary(leader: &mut LeaderState, id: &GroupId, group: &Group, now: Now) {
+    if let Some(due_ms) = group.history.keys.as_ref().and_then(|keys| keys.summary_due_ms()) {
+        let at = now.mono_ms + due_ms.saturating_sub(leader.shard_time(now));
+        leader.timers.arm_if_absent(id, Timer::SummarizeKeys, at);
+    }
 }
 
 /// Notes what the group's target leaves out, and starts the timer that waits for room.
@@ -260,7 +272,7 @@ pub(super) fn follow_group(
     group: Option<&Group>,
     now: Now,
 ) {
-    let ReplayedBatch { group: id, members, renewed } = batch;
+    let ReplayedBatch { group: id, members, renewed, .. } = batch;
     let Some(g) = group else {
         leader.timers.cancel_if(id, |_| true);
         return leader.forget_jobs(id);
@@ -288,6 +300,7 @@ pub(super) fn follow_group(
     arm_pause(leader, id, g, now);
     load::arm_slot(leader, id, g, now);
     health::follow_batch(leader, id, g, members, now);
+    arm_summary(leader, id, g, now);
     follow_withheld(leader, id, g, now);
     arm_next_moves(leader, id, g, now);
     for (timer, hold_ms) in hold_timers(g) {
@@ -295,7 +308,7 @@ pub(super) fn follow_group(
     }
 }
 
-/// The members whose timers may change with this batch.
+/// The members whose timers or responses may change with this batch.
 pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
     let mut out = BTreeSet::new();
     for r in records {
@@ -309,6 +322,10 @@ pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
             Record::Replaced(r) => {
                 out.insert(r.old.clone());
                 out.insert(r.new.clone())
+            }
+            Record::Keys(change) => {
+                out.extend(change.placed.keys().cloned());
+                true
             }
             Record::Classic(c) => match &**c {
                 ClassicRecord::Upgraded { members, .. } => {
@@ -327,7 +344,7 @@ pub(super) fn members_of(records: &[Record]) -> BTreeSet<MemberId> {
             | Record::Epoch { .. }
             | Record::Target { .. }
             | Record::TargetChanged(_)
-            | Record::Keys(_)
+            | Record::KeyHistory(_)
             | Record::Suspended { .. }
             | Record::Claimants { .. }
             | Record::TombstonesExpired(_)

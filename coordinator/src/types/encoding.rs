@@ -212,6 +212,11 @@ fields_since!(
     since_v0_9,
     FeatureLevel::V0_9
 );
+fields_since!(
+    /// Like [`since_v0_2`], for a field that levels before 11 do not have.
+    since_v0_10,
+    FeatureLevel::V0_10
+);
 
 /// For `skip_serializing_if`.
 pub fn is_zero(number: &u64) -> bool {

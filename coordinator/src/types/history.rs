@@ -3,9 +3,11 @@
 mod move_list;
 
 use super::{
-    encoding::{since_level_2, since_v0_3},
+    encoding::{since_level_2, since_v0_3, since_v0_10},
     history_kind::HistoryKind,
     ids::*,
+    key_history::KeyHistory,
+    shared::Shared,
     shared_map::SharedMap,
     state::Group,
 };
@@ -82,7 +84,7 @@ impl HistoryRecord {
     /// assign partitions among themselves.
     pub fn is_incomplete(&self) -> bool {
         self.is_shortened
-            || self.kind == HistoryKind::Assigned
+            || matches!(self.kind, HistoryKind::Assigned | HistoryKind::KeysSummary)
             || self.kind == HistoryKind::Moved && self.cause.ends_with(ARE_LISTED)
     }
 
@@ -140,6 +142,9 @@ pub struct HistoryMark {
     /// When a record last named each member, in wall-clock ms. Shows since when a member blocks a
     /// rebalance.
     pub named: SharedMap<MemberId, u64>,
+    /// None until the group's keys change at feature level 11 or later.
+    #[serde(default, with = "since_v0_10", skip_serializing_if = "Option::is_none")]
+    pub keys: Option<Shared<KeyHistory>>,
 }
 
 #[cfg(test)]

@@ -50,6 +50,7 @@ kinds! {
     Joined = "joined",
     KeysForgotten = "keys_forgotten",
     KeysResumed = "keys_resumed",
+    KeysSummary = "keys_summary",
     KeysSuspended = "keys_suspended",
     Keys = "keys",
     Leaving = "leaving",

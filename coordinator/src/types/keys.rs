@@ -11,6 +11,7 @@ use super::{
     pools::default_pool,
     shared::Shared,
     shared_map::SharedMap,
+    sizes::{ENTRY_BYTES, KEY_BYTES, of_text},
     state::{CommittedOffset, Group},
     topics::{Metadata, TopicMetadata},
 };
@@ -100,6 +101,7 @@ pub struct KeyTable {
     by_number: SharedMap<i32, Key>,
     by_name: SharedMap<KeyName, i32>,
     removed: usize,
+    name_bytes: usize,
     /// The search for a free number starts here, so that numbers are reused as late as possible.
     next: i32,
     /// The only key is that of a singleton job. Each further one would run the job once more.
@@ -111,6 +113,9 @@ pub struct KeyTable {
     value_bytes: usize,
     /// By number, without the default pool.
     pools: SharedMap<i32, PoolName>,
+    /// The number of entries in `pools` for each pool.
+    pool_sizes: SharedMap<PoolName, usize>,
+    pool_bytes: u64,
 }
 
 impl KeyTable {
@@ -161,6 +166,21 @@ impl KeyTable {
     pub fn pools(&self) -> &SharedMap<i32, PoolName> {
         &self.pools
     }
+    /// The number of keys in each pool of [`pools`](Self::pools).
+    pub fn pool_sizes(&self) -> &SharedMap<PoolName, usize> {
+        &self.pool_sizes
+    }
+    /// The estimated size in memory, without the suspensions.
+    pub fn bytes(&self) -> u64 {
+        self.by_number.len() as u64 * KEY_BYTES
+            + self.values.len() as u64 * ENTRY_BYTES
+            + (self.name_bytes + self.value_bytes) as u64
+            + self.pool_bytes
+    }
+    /// Keys that are added from now on get this number or a later one.
+    pub fn next_number(&self) -> i32 {
+        self.next
+    }
     /// The numbers for new keys, in the order of their use.
     pub fn free_numbers(&self) -> impl Iterator<Item = i32> + '_ {
         (self.next..i32::MAX).chain(0..self.next).filter(|n| !self.by_number.contains_key(n))
@@ -173,6 +193,7 @@ impl KeyTable {
         match self.by_number.insert(number, key) {
             Some(old) => self.removed -= usize::from(old.is_removed),
             None => {
+                self.name_bytes += name.as_str().len();
                 self.by_name.insert(name, number);
                 self.next = number.saturating_add(1);
             }
@@ -188,21 +209,30 @@ impl KeyTable {
         self.value_bytes -= old.map_or(0, |old| old.as_str().len());
     }
     pub fn set_pool(&mut self, number: i32, pool: PoolName) {
-        match pool.is_default() {
-            true => self.pools.remove(&number),
-            false => self.pools.insert(number, pool),
-        };
+        if let Some(old) = self.pools.remove(&number) {
+            self.pool_bytes -= of_text(old.as_str());
+            match self.pool_sizes[&old] {
+                1 => self.pool_sizes.remove(&old),
+                size => self.pool_sizes.insert(old, size - 1),
+            };
+        }
+        if !pool.is_default() {
+            self.pool_bytes += of_text(pool.as_str());
+            self.pool_sizes.insert(pool.clone(), self.pool_sizes.get(&pool).map_or(1, |n| n + 1));
+            self.pools.insert(number, pool);
+        }
     }
     /// Frees the number of a removed key. Returns false for all other numbers.
     pub fn free(&mut self, number: i32) -> bool {
         let Some(key) = self.by_number.get(&number).filter(|key| key.is_removed) else {
             return false;
         };
+        self.name_bytes -= key.name.as_str().len();
         self.by_name.remove(&key.name);
         self.by_number.remove(&number);
         self.removed -= 1;
         self.value_bytes -= self.values.remove(&number).map_or(0, |old| old.as_str().len());
-        self.pools.remove(&number);
+        self.set_pool(number, default_pool().clone());
         true
     }
 }
@@ -242,13 +272,15 @@ impl From<StoredKeys> for KeyTable {
         for (number, name, weight, is_removed) in stored.keys {
             table.put(number, Key { name, weight, is_removed });
         }
+        for (number, pool) in stored.pools {
+            table.set_pool(number, pool);
+        }
         KeyTable {
             next: stored.next,
             is_singleton: stored.is_singleton,
             suspended: stored.suspended,
             value_bytes: stored.values.values().map(|value| value.as_str().len()).sum(),
             values: stored.values,
-            pools: stored.pools,
             ..table
         }
     }

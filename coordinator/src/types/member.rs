@@ -5,6 +5,7 @@ use super::{
     encoding::{since_level_2, since_v0_2, since_v0_3, since_v0_4, since_v0_9},
     ids::*,
     partition_map::PartitionMap,
+    recent_grants::RecentGrants,
     shared::Shared,
     statements::Statements,
     streams::{StreamsMember, StreamsMetadata},
@@ -76,6 +77,8 @@ pub struct Member {
     /// What the present process is asked to prepare.
     #[serde(default, with = "since_v0_3", skip_serializing_if = "Upcoming::is_empty")]
     pub upcoming: Upcoming,
+    #[serde(skip)]
+    pub recent_grants: RecentGrants,
 }
 /// Where a member runs, and the name by which a Kafka client identifies itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,14 +3,15 @@
 
 use super::{encoding, ids::*};
 use serde::{Deserialize, Deserializer, Serializer};
+use std::borrow::Borrow;
 
 /// For partitions: `#[serde(with = "partition_list")]`.
-pub fn serialize<S: Serializer>(list: &[Partition], s: S) -> Result<S::Ok, S::Error> {
+pub fn serialize<P: Borrow<Partition>, S: Serializer>(list: &[P], s: S) -> Result<S::Ok, S::Error> {
     if encoding::is_level_1() {
-        return s.collect_seq(list);
+        return s.collect_seq(list.iter().map(P::borrow));
     }
-    let topics = list.chunk_by(|a, b| a.topic == b.topic);
-    let topics = topics.map(|part| (&part[0].topic, numbers(part.iter())));
+    let topics = list.chunk_by(|a, b| a.borrow().topic == b.borrow().topic);
+    let topics = topics.map(|part| (&part[0].borrow().topic, numbers(part.iter().map(P::borrow))));
     s.collect_seq(topics.collect::<Vec<_>>())
 }
 

@@ -111,11 +111,11 @@ impl<V: Clone> Index<&Partition> for PartitionMap<V> {
 }
 impl<V: Clone> FromIterator<(Partition, V)> for PartitionMap<V> {
     fn from_iter<I: IntoIterator<Item = (Partition, V)>>(i: I) -> Self {
-        let mut map = Self::default();
-        i.into_iter().for_each(|(p, v)| {
-            map.insert(p, v);
-        });
-        map
+        let many = SharedMap::from_iter(i);
+        match many.len() > FEW {
+            true => Self { few: Vec::new(), many },
+            false => Self { few: many.into_iter().collect::<Box<_>>().into(), ..Self::default() },
+        }
     }
 }
 impl<V: Clone> IntoIterator for PartitionMap<V> {

@@ -4,7 +4,7 @@ use super::{
     ids::KeyName,
     keys::{RemovalTime, RemovedKey},
     shared::Shared,
-    shared_map::{LargeMap, SharedMap},
+    shared_map::SharedMap,
     sizes::{of_offset, of_text},
 };
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ pub struct RemovedKeys(Arc<Indexed>);
 struct Indexed {
     by_name: ByName,
     /// By the shard's time of the removal.
-    by_age: LargeMap<(u64, KeyName), ()>,
+    by_age: SharedMap<(u64, KeyName), ()>,
     total: Amount,
 }
 

@@ -1,7 +1,11 @@
 //! Parts of the state that clones share. Drafts and replay copy whole groups; the parts that they
 //! do not change cost only a reference count.
 
-use crate::types::{ids::Partition, partition_list};
+use crate::types::{
+    ids::Partition,
+    partition_list,
+    shared_map::{Keys, SharedMap},
+};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::{
     fmt,
@@ -58,16 +62,23 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {
     }
 }
 
-/// An immutable sorted set of partitions in one allocation, shared by clones.
-#[derive(Clone, PartialEq, Eq)]
-pub struct PartitionSet(Arc<[Partition]>);
+/// A sorted set of partitions whose clones share what did not change.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct PartitionSet(SharedMap<Partition, ()>);
 
 impl PartitionSet {
     pub fn contains(&self, partition: &Partition) -> bool {
-        self.0.binary_search(partition).is_ok()
+        self.0.contains_key(partition)
     }
-    pub fn iter(&self) -> std::slice::Iter<'_, Partition> {
-        self.0.iter()
+    pub fn iter(&self) -> Keys<'_, Partition, ()> {
+        self.0.keys()
+    }
+    /// Adds the partition or removes it.
+    pub fn set(&mut self, partition: &Partition, is_contained: bool) {
+        match is_contained {
+            true => self.0.insert(partition.clone(), ()),
+            false => self.0.remove(partition),
+        };
     }
     pub fn len(&self) -> usize {
         self.0.len()
@@ -77,39 +88,40 @@ impl PartitionSet {
     }
     /// The partitions that are in exactly one of the two sets.
     pub fn symmetric_difference(&self, other: &Self) -> Self {
-        let (mut result, mut others) = (Vec::new(), other.iter().peekable());
-        for p in self {
+        if 16 * other.len() > self.len() {
+            return Self::between(self.iter(), other.iter());
+        }
+        let mut result = self.clone();
+        other.iter().for_each(|p| result.set(p, !self.contains(p)));
+        result
+    }
+    /// The partitions that are in exactly one of two sorted sequences.
+    pub fn between<'a>(
+        ones: impl Iterator<Item = &'a Partition>,
+        others: impl Iterator<Item = &'a Partition>,
+    ) -> Self {
+        let (mut result, mut others) = (Vec::new(), others.peekable());
+        for p in ones {
             while let Some(smaller) = others.next_if(|o| *o < p) {
-                result.push(smaller.clone());
+                result.push(smaller);
             }
             if others.next_if_eq(&p).is_none() {
-                result.push(p.clone());
+                result.push(p);
             }
         }
-        result.extend(others.cloned());
-        Self(result.into())
+        result.into_iter().chain(others).cloned().collect()
     }
 }
 impl FromIterator<Partition> for PartitionSet {
     fn from_iter<I: IntoIterator<Item = Partition>>(i: I) -> Self {
-        let mut all: Vec<Partition> = i.into_iter().collect();
-        if !all.is_sorted_by(|a, b| a < b) {
-            all.sort_unstable();
-            all.dedup();
-        }
-        Self(all.into())
+        Self(i.into_iter().map(|p| (p, ())).collect())
     }
 }
 impl<'a> IntoIterator for &'a PartitionSet {
     type Item = &'a Partition;
-    type IntoIter = std::slice::Iter<'a, Partition>;
+    type IntoIter = Keys<'a, Partition, ()>;
     fn into_iter(self) -> Self::IntoIter {
         self.iter()
-    }
-}
-impl Default for PartitionSet {
-    fn default() -> Self {
-        Self::from_iter([])
     }
 }
 impl fmt::Debug for PartitionSet {
@@ -119,7 +131,7 @@ impl fmt::Debug for PartitionSet {
 }
 impl Serialize for PartitionSet {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        partition_list::serialize(&self.0, s)
+        partition_list::serialize(&Vec::from_iter(self), s)
     }
 }
 impl<'de> Deserialize<'de> for PartitionSet {

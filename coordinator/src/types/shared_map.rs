@@ -1,27 +1,23 @@
-//! A sorted map whose clones share what did not change. Drafts and replay copy whole groups: with a
-//! tree, each copy would cost time in proportion to the partitions of the group.
+//! A sorted map whose clones share what did not change. Drafts and replay copy whole groups, so a
+//! copy, a change and a comparison with the copy must not cost time in proportion to the entries.
+
+mod tree;
+
+pub use tree::Iter;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser::SerializeMap};
-use std::{fmt, marker::PhantomData, ops::Index, slice, sync::Arc, vec};
+use std::{fmt, marker::PhantomData, ops::Index, sync::Arc, vec};
+use tree::Node;
 
-type Chunk<K, V> = Arc<Vec<(K, V)>>;
-
-/// A map for up to 100,000 entries that is cloned for every change. At that size, its list of chunks
-/// is about as long as one chunk, which minimizes the sum of both copies.
-pub type LargeMap<K, V> = SharedMap<K, V, 256>;
-
-/// A sorted map in chunks of at most `CHUNK` entries. Serialized as a map.
-///
-/// A clone copies the list of chunks, and a change copies its chunk if another map shares it.
-pub struct SharedMap<K, V, const CHUNK: usize = 64> {
-    /// Sorted, like the entries of each chunk. No chunk is empty.
-    chunks: Vec<Chunk<K, V>>,
+/// A sorted map that is cloned in constant time. Serialized as a map.
+pub struct SharedMap<K, V> {
+    root: Option<Arc<Node<K, V>>>,
     len: usize,
 }
 
-impl<K: Ord, V, const CHUNK: usize> SharedMap<K, V, CHUNK> {
+impl<K: Ord, V> SharedMap<K, V> {
     pub fn new() -> Self {
-        Self { chunks: Vec::new(), len: 0 }
+        Self { root: None, len: 0 }
     }
     pub fn len(&self) -> usize {
         self.len
@@ -36,34 +32,28 @@ impl<K: Ord, V, const CHUNK: usize> SharedMap<K, V, CHUNK> {
         self.get(key).is_some()
     }
     pub fn get(&self, key: &K) -> Option<&V> {
-        let (chunk, at) = self.place(key);
-        at.ok().map(|at| &self.chunks[chunk][at].1)
+        self.root.as_ref()?.get(key)
     }
     pub fn iter(&self) -> Iter<'_, K, V> {
-        Iter { chunks: self.chunks.iter(), entries: [].iter() }
+        Iter::new(self.root.as_deref(), None)
     }
     /// The entries from `key` on.
     pub fn iter_from(&self, key: &K) -> Iter<'_, K, V> {
-        let (chunk, Ok(at) | Err(at)) = self.place(key);
-        let entries = self.chunks.get(chunk).map_or([].iter(), |c| c[at..].iter());
-        Iter { chunks: self.chunks.get(chunk + 1..).unwrap_or_default().iter(), entries }
+        Iter::new(self.root.as_deref(), Some(key))
     }
-    pub fn keys(&self) -> impl Iterator<Item = &K> {
-        self.iter().map(|(k, _)| k)
+    pub fn keys(&self) -> Keys<'_, K, V> {
+        Keys(self.iter())
     }
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, v)| v)
     }
-    /// The entries that may differ from those of `old`: all that are in chunks of their own.
+    /// The entries that may differ from those of `old`: all that are in leaves of their own.
     pub fn changed_since<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = (&'a K, &'a V)> {
-        let mut shared = old.chunks.iter().peekable();
-        let is_own = move |chunk: &&Chunk<K, V>| {
-            let is_before = |old: &&Chunk<K, V>| !Arc::ptr_eq(old, chunk) && old[0].0 < chunk[0].0;
-            while shared.next_if(is_before).is_some() {}
-            shared.next_if(|old| Arc::ptr_eq(old, chunk)).is_none()
-        };
-        let chunks = if std::ptr::eq(self, old) { &[] } else { self.chunks.as_slice() };
-        chunks.iter().filter(is_own).flat_map(|c| c.iter()).map(|(k, v)| (k, v))
+        let mut leaves = Vec::new();
+        if let Some(root) = &self.root {
+            root.collect_own_leaves(old.root.as_deref(), &mut leaves);
+        }
+        leaves.into_iter().flatten().map(|(k, v)| (k, v))
     }
     /// The entries that `old` lacks, or has with a value that is not the same.
     pub fn differences<'a>(
@@ -85,122 +75,80 @@ impl<K: Ord, V, const CHUNK: usize> SharedMap<K, V, CHUNK> {
         let removed = old.differences(self, |_, _| true);
         self.differences(old, V::eq).chain(removed).map(|(key, _)| key)
     }
-
-    /// The chunk that has the key or could take it, and the position there.
-    fn place(&self, key: &K) -> (usize, Result<usize, usize>) {
-        let chunk = self.chunks.partition_point(|c| c[0].0 <= *key).saturating_sub(1);
-        let at = self.chunks.get(chunk).map_or(Err(0), |c| c.binary_search_by(|(k, _)| k.cmp(key)));
-        (chunk, at)
-    }
 }
 
-impl<K: Ord + Clone, V: Clone, const CHUNK: usize> SharedMap<K, V, CHUNK> {
+impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        let (chunk, at) = self.place(key);
-        at.ok().map(|at| &mut Arc::make_mut(&mut self.chunks[chunk])[at].1)
+        self.root.as_mut().filter(|root| root.get(key).is_some())?.get_mut(key)
     }
     /// Returns the previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let (chunk, at) = match self.place(&key) {
-            (chunk, Ok(at)) => {
-                let entry = &mut Arc::make_mut(&mut self.chunks[chunk])[at];
-                return Some(std::mem::replace(&mut entry.1, value));
-            }
-            (chunk, Err(at)) => (chunk, at),
-        };
-        self.len += 1;
-        match self.chunks.get_mut(chunk) {
-            Some(c) if c.len() < CHUNK => Arc::make_mut(c).insert(at, (key, value)),
-            // Entries that arrive in order fill each chunk.
-            Some(_) if at == CHUNK => {
-                self.chunks.insert(chunk + 1, Arc::new(vec![(key, value)]));
-            }
-            Some(c) => {
-                let left = Arc::make_mut(c);
-                let mut right = left.split_off(CHUNK / 2);
-                match at.checked_sub(CHUNK / 2) {
-                    Some(at) => right.insert(at, (key, value)),
-                    None => left.insert(at, (key, value)),
-                }
-                self.chunks.insert(chunk + 1, Arc::new(right));
-            }
-            None => self.chunks.push(Arc::new(vec![(key, value)])),
-        }
-        None
+        let root = self.root.get_or_insert_with(|| Arc::new(Node::Leaf(Vec::new())));
+        let old = root.insert(key, value);
+        self.len += usize::from(old.is_none());
+        old
     }
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        let (chunk, Ok(at)) = self.place(key) else { return None };
+        let old = self.root.as_mut().filter(|root| root.get(key).is_some())?.remove(key);
         self.len -= 1;
-        let entries = Arc::make_mut(&mut self.chunks[chunk]);
-        let (_, value) = entries.remove(at);
-        if entries.is_empty() {
-            self.chunks.remove(chunk);
-        } else if entries.len() < CHUNK / 8 {
-            self.merge(chunk);
-            if let Some(before) = chunk.checked_sub(1) {
-                self.merge(before);
-            }
-        }
-        Some(value)
+        self.root.take_if(|_| self.len == 0);
+        old
     }
-    /// Appends the next chunk to this one if both together are small.
-    fn merge(&mut self, chunk: usize) {
-        let size = self.chunks[chunk].len();
-        if self.chunks.get(chunk + 1).is_some_and(|next| size + next.len() <= CHUNK / 2) {
-            let next = Arc::unwrap_or_clone(self.chunks.remove(chunk + 1));
-            Arc::make_mut(&mut self.chunks[chunk]).extend(next);
-        }
-    }
-    /// Keeps the entries for which `keep` is true. Chunks that keep all of theirs stay shared.
+    /// Keeps the entries for which `keep` is true. Leaves that keep all of theirs stay shared.
     pub fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
-        for chunk in &mut self.chunks {
-            if !chunk.iter().all(|(k, v)| keep(k, v)) {
-                Arc::make_mut(chunk).retain(|(k, v)| keep(k, v));
-            }
+        let dropped = self.iter().filter(|(k, v)| !keep(k, v)).map(|(k, _)| k.clone());
+        for key in Vec::from_iter(dropped) {
+            self.remove(&key);
         }
-        self.chunks.retain(|c| !c.is_empty());
-        self.len = self.chunks.iter().map(|c| c.len()).sum();
     }
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
-        self.chunks.iter_mut().flat_map(Arc::make_mut).map(|(k, v)| (&*k, v))
+        let mut leaves = Vec::new();
+        if let Some(root) = &mut self.root {
+            root.collect_leaves_mut(&mut leaves);
+        }
+        leaves.into_iter().flatten().map(|(k, v)| (&*k, v))
     }
 }
 
-/// Clones share every chunk until one of them changes it.
-impl<K, V, const CHUNK: usize> Clone for SharedMap<K, V, CHUNK> {
+impl<K, V> Clone for SharedMap<K, V> {
     fn clone(&self) -> Self {
-        Self { chunks: self.chunks.clone(), len: self.len }
+        Self { root: self.root.clone(), len: self.len }
     }
 }
-impl<K: Ord, V, const CHUNK: usize> Default for SharedMap<K, V, CHUNK> {
+impl<K: Ord, V> Default for SharedMap<K, V> {
     fn default() -> Self {
         Self::new()
     }
 }
-impl<K: Ord, V: PartialEq, const CHUNK: usize> PartialEq for SharedMap<K, V, CHUNK> {
+impl<K: Ord, V: PartialEq> PartialEq for SharedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }
 }
-impl<K: Ord + fmt::Debug, V: fmt::Debug, const CHUNK: usize> fmt::Debug for SharedMap<K, V, CHUNK> {
+impl<K: Ord, V: Eq> Eq for SharedMap<K, V> {}
+impl<K: Ord + fmt::Debug, V: fmt::Debug> fmt::Debug for SharedMap<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }
 }
-impl<K: Ord + fmt::Debug, V, const CHUNK: usize> Index<&K> for SharedMap<K, V, CHUNK> {
+impl<K: Ord + fmt::Debug, V> Index<&K> for SharedMap<K, V> {
     type Output = V;
     fn index(&self, key: &K) -> &V {
         self.get(key).unwrap_or_else(|| panic!("{key:?} is not in the map"))
     }
 }
-impl<K: Ord + Clone, V: Clone, const CHUNK: usize> FromIterator<(K, V)> for SharedMap<K, V, CHUNK> {
+impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for SharedMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
+        let entries = Vec::from_iter(entries);
+        if entries.is_sorted_by(|(a, _), (b, _)| a < b) {
+            return Self { len: entries.len(), root: Node::build(entries) };
+        }
         let mut map = Self::new();
         map.extend(entries);
         map
     }
 }
-impl<K: Ord + Clone, V: Clone, const CHUNK: usize> Extend<(K, V)> for SharedMap<K, V, CHUNK> {
+impl<K: Ord + Clone, V: Clone> Extend<(K, V)> for SharedMap<K, V> {
     fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, entries: I) {
         entries.into_iter().for_each(|(k, v)| {
             self.insert(k, v);
@@ -208,58 +156,49 @@ impl<K: Ord + Clone, V: Clone, const CHUNK: usize> Extend<(K, V)> for SharedMap<
     }
 }
 
-/// The entries of a [`SharedMap`] in order.
-pub struct Iter<'a, K, V> {
-    chunks: slice::Iter<'a, Chunk<K, V>>,
-    entries: slice::Iter<'a, (K, V)>,
-}
-impl<'a, K, V> Iterator for Iter<'a, K, V> {
-    type Item = (&'a K, &'a V);
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            if let Some((k, v)) = self.entries.next() {
-                return Some((k, v));
-            }
-            self.entries = self.chunks.next()?.iter();
-        }
+/// The keys of a [`SharedMap`] in order.
+pub struct Keys<'a, K, V>(Iter<'a, K, V>);
+impl<'a, K: Ord, V> Iterator for Keys<'a, K, V> {
+    type Item = &'a K;
+    fn next(&mut self) -> Option<&'a K> {
+        self.0.next().map(|(key, _)| key)
     }
 }
-impl<'a, K: Ord, V, const CHUNK: usize> IntoIterator for &'a SharedMap<K, V, CHUNK> {
+impl<'a, K: Ord, V> IntoIterator for &'a SharedMap<K, V> {
     type Item = (&'a K, &'a V);
     type IntoIter = Iter<'a, K, V>;
     fn into_iter(self) -> Self::IntoIter {
         self.iter()
     }
 }
-impl<K: Clone, V: Clone, const CHUNK: usize> IntoIterator for SharedMap<K, V, CHUNK> {
+impl<K: Ord + Clone, V: Clone> IntoIterator for SharedMap<K, V> {
     type Item = (K, V);
-    type IntoIter =
-        std::iter::FlatMap<vec::IntoIter<Chunk<K, V>>, Vec<(K, V)>, fn(Chunk<K, V>) -> Vec<(K, V)>>;
+    type IntoIter = vec::IntoIter<(K, V)>;
     fn into_iter(self) -> Self::IntoIter {
-        self.chunks.into_iter().flat_map(Arc::unwrap_or_clone)
+        Vec::from_iter(self.iter().map(|(k, v)| (k.clone(), v.clone()))).into_iter()
     }
 }
 
-impl<K: Ord + Serialize, V: Serialize, const CHUNK: usize> Serialize for SharedMap<K, V, CHUNK> {
+impl<K: Ord + Serialize, V: Serialize> Serialize for SharedMap<K, V> {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
         let mut map = s.serialize_map(Some(self.len))?;
         self.iter().try_for_each(|(k, v)| map.serialize_entry(k, v))?;
         map.end()
     }
 }
-impl<'de, K, V, const CHUNK: usize> Deserialize<'de> for SharedMap<K, V, CHUNK>
+impl<'de, K, V> Deserialize<'de> for SharedMap<K, V>
 where
     K: Ord + Clone + Deserialize<'de>,
     V: Clone + Deserialize<'de>,
 {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        struct Entries<K, V, const CHUNK: usize>(PhantomData<(K, V)>);
-        impl<'de, K, V, const CHUNK: usize> serde::de::Visitor<'de> for Entries<K, V, CHUNK>
+        struct Entries<K, V>(PhantomData<(K, V)>);
+        impl<'de, K, V> serde::de::Visitor<'de> for Entries<K, V>
         where
             K: Ord + Clone + Deserialize<'de>,
             V: Clone + Deserialize<'de>,
         {
-            type Value = SharedMap<K, V, CHUNK>;
+            type Value = SharedMap<K, V>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a map")
             }
@@ -267,11 +206,7 @@ where
                 self,
                 mut a: A,
             ) -> Result<Self::Value, A::Error> {
-                let mut map = SharedMap::new();
-                while let Some((key, value)) = a.next_entry()? {
-                    map.insert(key, value);
-                }
-                Ok(map)
+                std::iter::from_fn(|| a.next_entry().transpose()).collect()
             }
         }
         d.deserialize_map(Entries(PhantomData))
@@ -289,25 +224,44 @@ mod tests {
     }
 
     #[test]
-    fn a_change_copies_one_chunk() {
+    fn a_change_copies_one_leaf() {
         let old = of(100_000);
         let mut new = old.clone();
         assert_eq!(new.changed_since(&old).count(), 0);
         new.insert(500, 0);
         new.remove(&70_000);
         *new.get_mut(&501).expect("an entry") = 0;
-        assert_eq!(new.changed_since(&old).count(), 2 * 64 - 1);
+        assert_eq!(new.changed_since(&old).count(), 2 * tree::WIDTH - 1);
         assert_eq!((old.len(), old[&500], old[&70_000]), (100_000, 500, 70_000));
     }
 
     #[test]
-    fn small_chunks_are_merged() {
+    fn small_nodes_are_merged() {
         let mut map = of(100_000);
         (0..100_000).filter(|k| k % 100 != 0).for_each(|k| {
             map.remove(&k);
         });
         assert_eq!((map.len(), map.iter().count()), (1_000, 1_000));
-        assert!(map.chunks.len() < 200, "{} chunks", map.chunks.len());
+        let (root, mut leaves) = (map.root.expect("entries are left"), Vec::new());
+        root.collect_own_leaves(None, &mut leaves);
+        assert!(leaves.len() < 100 && root.height() <= 2, "{} leaves", leaves.len());
+    }
+
+    #[test]
+    fn comparison_skips_shared_leaves_while_a_deep_tree_grows_and_shrinks() {
+        let (mut map, mut model) = (SharedMap::new(), BTreeMap::new());
+        for step in 0..24_000u32 {
+            let (old, key) = (map.clone(), step % 12_000 * 7_919 % 12_000);
+            match step < 12_000 {
+                true => assert_eq!(map.insert(key, step), model.insert(key, step)),
+                false => assert_eq!(map.remove(&key), model.remove(&key)),
+            }
+            assert_eq!(Vec::from_iter(map.changed_keys(&old)), [&key]);
+            assert!(map.changed_since(&old).count() <= 2 * tree::WIDTH);
+            assert!(map.iter_from(&key).take(3).eq(model.range(key..).take(3)));
+            assert!(step % 1_000 != 0 || map.iter().eq(&model));
+        }
+        assert!(map.root.is_none());
     }
 
     proptest! {

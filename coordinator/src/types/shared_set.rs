@@ -1,11 +1,11 @@
 //! A sorted set whose clones share what did not change.
 
-use super::shared_map::LargeMap;
+use super::shared_map::SharedMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser::SerializeSeq};
 
-/// The keys of a [`LargeMap`]. Serialized as a list.
+/// The keys of a [`SharedMap`]. Serialized as a list.
 #[derive(Clone, Debug, PartialEq)]
-pub struct SharedSet<T: Ord>(LargeMap<T, ()>);
+pub struct SharedSet<T: Ord>(SharedMap<T, ()>);
 
 impl<T: Ord + Clone> SharedSet<T> {
     pub fn contains(&self, item: &T) -> bool {
@@ -25,7 +25,7 @@ impl<T: Ord + Clone> SharedSet<T> {
 
 impl<T: Ord> Default for SharedSet<T> {
     fn default() -> Self {
-        Self(LargeMap::new())
+        Self(SharedMap::new())
     }
 }
 impl<T: Ord + Serialize> Serialize for SharedSet<T> {

@@ -2,6 +2,8 @@
 
 /// An entry of a map or a list, without its text.
 pub const ENTRY_BYTES: u64 = 64;
+/// A key in both maps of its table, without its name.
+pub const KEY_BYTES: u64 = 96;
 pub const OFFSET_BYTES: u64 = 128;
 
 pub fn of_text(text: &str) -> u64 {

@@ -17,7 +17,7 @@ use super::{
     token_map,
     topics::TopicMetadata,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
@@ -61,6 +61,7 @@ impl ShardState {
 
 /// One group, of any [`kind`](Group::kind).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Group {
     /// The shard's revision at the last change of the group.
     pub revision: u64,
@@ -138,6 +139,23 @@ pub struct Group {
     /// Kafka. The group counts on from here, even after a change of protocol (`safety.md` 32).
     #[serde(default, with = "since_v0_6", skip_serializing_if = "Option::is_none")]
     pub inherited_epoch: Option<Epoch>,
+    /// The sets of [`unsettled_at`](Self::unsettled_at) that are not empty.
+    #[serde(skip)]
+    pub unsettled: SharedMap<MemberId, PartitionSet>,
+}
+
+impl Serialize for Group {
+    fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
+        Group::serialize(self, s)
+    }
+}
+
+impl<'de> Deserialize<'de> for Group {
+    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
+        let mut group = Group::deserialize(d)?;
+        group.rebuild_unsettled();
+        Ok(group)
+    }
 }
 
 /// The owner of a partition.
@@ -226,6 +244,7 @@ impl Group {
             removed_keys: RemovedKeys::default(),
             claimants: None,
             inherited_epoch: None,
+            unsettled: SharedMap::new(),
         }
     }
     /// The state of the group in the terms of its protocol.
@@ -332,7 +351,7 @@ impl Group {
         !member.is_kafka()
             && !member.is_leaving()
             && member.epoch != STATIC_LEAVE_EPOCH
-            && self.target.get(id).into_iter().flatten().all(has_arrived)
+            && self.unsettled_at(id).filter(|p| self.targets(id, p)).all(has_arrived)
     }
     /// Whether the next round of moves can follow a target that the limit on moves kept from being
     /// balanced.

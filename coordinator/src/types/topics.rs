@@ -6,7 +6,7 @@ use super::{
     ids::*,
     names::{NAME_MAX, check_id, check_topic_name},
     shared::Shared,
-    shared_map::LargeMap,
+    shared_map::SharedMap,
     shared_set::SharedSet,
 };
 use serde::{Deserialize, Serialize};
@@ -80,12 +80,12 @@ pub struct Metadata {
     pub cluster_id: u128,
     /// The number of shards. Never changes.
     pub shards: u16,
-    pub topics: Shared<LargeMap<TopicName, TopicMetadata>>,
+    pub topics: Shared<SharedMap<TopicName, TopicMetadata>>,
     /// Topics whose partitions have zones or weights; the others are absent.
-    pub layouts: Shared<LargeMap<TopicName, Shared<Layout>>>,
+    pub layouts: Shared<SharedMap<TopicName, Shared<Layout>>>,
     /// When the layouts of topics changed.
     #[serde(default, with = "since_level_2")]
-    pub layout_changes: Shared<LargeMap<TopicName, LayoutChange>>,
+    pub layout_changes: Shared<SharedMap<TopicName, LayoutChange>>,
     /// Topics of the upstream Kafka cluster. All others exist only in Baton.
     #[serde(default, with = "since_level_2")]
     pub upstream_topics: Shared<SharedSet<TopicName>>,
@@ -93,7 +93,7 @@ pub struct Metadata {
     /// before it may match more topics now.
     pub topics_made_at: u64,
     /// Settings that differ from the defaults, for each group that has any.
-    pub group_configs: Shared<LargeMap<GroupId, Overrides>>,
+    pub group_configs: Shared<SharedMap<GroupId, Overrides>>,
     /// Node id → the random id of its data directory (`safety.md` 22).
     pub directories: BTreeMap<u64, u128>,
     /// Set by `CreateCluster`. No group is served before, so every leader knows them.

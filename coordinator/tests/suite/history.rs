@@ -41,7 +41,7 @@ fn history_is_limited_and_deleted_with_its_group() {
         );
         assert_eq!(
             w.request(Command::History { since: 0, key: None, until: None }),
-            Ok(Response::HistoryAt { first: mark.first, next: mark.next })
+            Ok(Response::HistoryAt { first: mark.first, next: mark.next, unwritten: None })
         );
         if round == 1 {
             w.request(Command::DeleteGroup { force: false }).expect("an empty group is deleted");

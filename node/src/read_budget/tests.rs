@@ -144,3 +144,16 @@ async fn every_class_is_bounded_and_independent_of_the_others() {
         assert!(admit().is_none(), "{purpose:?} of {size} bytes");
     }
 }
+
+#[tokio::test]
+async fn the_next_part_of_a_read_does_not_wait_behind_readers_that_began_later() {
+    let (budget, began) = (ReadBudget::with_share(SHARE), Instant::now() - STALL_TIME);
+    let claim = admit_now(&budget, LARGE);
+    let mut others: Vec<_> = (0..4).map(|_| start_waiting(&budget)).collect();
+    let mut part: Waiting = Box::pin(budget.admit_part(ReadPurpose::Other, LARGE, began));
+    assert!(poll(&mut part).is_none());
+    others.push(start_waiting(&budget));
+    drop(claim);
+    drop(poll(&mut others[4]).expect("it is the newest reader's turn"));
+    assert!(poll(&mut part).is_some());
+}

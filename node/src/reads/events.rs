@@ -6,16 +6,18 @@
 
 use super::problems::{Problems, note_problem};
 use crate::{
+    admission::{Line, Work},
     messages::{
         queries::{Event, ShardAnswer, ShardQuery},
         status::ClusterStatus,
     },
-    read_budget::MEDIUM_READ_MAX,
+    read_budget::{MEDIUM_READ_MAX, ReadPurpose},
     replica::changes::{Position, end_of},
     state::inner::Inner,
 };
 use baton_coordinator::types::ids::{GroupId, Millis};
 use std::{collections::VecDeque, sync::Arc, time::Duration};
+use tokio::time::Instant;
 
 /// Polling interval for changes. A group that changes continuously causes one event per interval.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -27,6 +29,7 @@ const CLUSTER_INTERVALS: u32 = 4;
 const IDLE_INTERVALS: u32 = 60;
 /// How often a reader looks for groups whose problem has begun or ended.
 const PROBLEMS_MS: Millis = 5_000;
+const CATCH_UPS: Line = Line::Named("event streams");
 
 /// Reads the events of a node in order.
 pub struct EventReader {
@@ -43,6 +46,8 @@ pub struct EventReader {
     has_begun: bool,
     /// A shard has more changes than the reader has taken.
     has_backlog: bool,
+    /// When the reader was last up to date, or else when it was created.
+    caught_up_at: Instant,
     /// The cluster as last reported.
     cluster: Option<ClusterStatus>,
     /// The problems of groups as last reported.
@@ -81,6 +86,7 @@ impl EventReader {
             due_groups: VecDeque::new(),
             has_begun: false,
             has_backlog: cursor.is_some(),
+            caught_up_at: Instant::now(),
             cluster: None,
             problems: Problems::new(),
             next_search: inner.now() + PROBLEMS_MS,
@@ -157,9 +163,17 @@ impl EventReader {
             (shard, ShardQuery::Events { after: *after, group: self.group.clone() })
         };
         let queries = (0..).zip(&self.positions).map(query).collect();
-        // Catching up reads the history from disk, so only a few streams do it at a time.
-        let size = if self.has_backlog { MEDIUM_READ_MAX } else { 0 };
-        let Ok(claim) = self.inner.reads.admit(size).await else { return };
+        // Catching up reads the history from disk, so it waits like any other large read.
+        let (size, _turn) = if self.has_backlog {
+            let turn = self.inner.admission.admit(Work::Read, &CATCH_UPS, Work::Read.patience());
+            let Ok(turn) = turn.await else { return baton_raft::tick::sleep(INTERVAL).await };
+            (MEDIUM_READ_MAX, Some(turn))
+        } else {
+            self.caught_up_at = Instant::now();
+            (0, None)
+        };
+        let claim = self.inner.reads.admit_part(ReadPurpose::Other, size, self.caught_up_at);
+        let Ok(claim) = claim.await else { return };
         let inner = self.inner.clone();
         let read = async move { inner.read_shards(queries).await };
         let Ok((answers, _)) = claim.build(read).await else { return };

@@ -15,12 +15,12 @@ use crate::{
     state::inner::Inner,
 };
 use baton_coordinator::{
-    command::{Command, GroupError, Request, Response},
+    command::{Command, GroupError, HistoryRecord, Request, Response},
     shard::shard_of,
     types::ids::{GroupId, MemberId, Millis, Term},
 };
 use baton_raft::NodeId;
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 use tokio::sync::{oneshot, watch};
 
 /// How long the response to the heartbeat of a Kafka member may wait.
@@ -148,11 +148,12 @@ impl Inner {
         if let Some(commit) = waiting {
             commit.finish();
         }
-        if let Outcome::Done(Ok(Response::HistoryAt { first, next })) = decided.outcome
+        if let Outcome::Done(Ok(Response::HistoryAt { first, next, unwritten })) =
+            &mut decided.outcome
             && let Some((group, selection)) = history
         {
-            decided.outcome =
-                Box::pin(self.read_history(shard, group, first, next, selection)).await;
+            let read = self.read_history(shard, group, *first..*next, unwritten.take(), selection);
+            decided.outcome = Box::pin(read).await;
         }
         decided
     }
@@ -169,17 +170,21 @@ impl Inner {
         &self,
         shard: u16,
         group: GroupId,
-        first: u64,
-        next: u64,
+        numbers: Range<u64>,
+        unwritten: Option<Box<HistoryRecord>>,
         selection: Selection,
     ) -> Outcome {
         let history = &self.shards[usize::from(shard)].history;
-        let read = lock(history).begin_read(&group, first, next);
+        let read = lock(history).begin_read(&group, numbers.start, numbers.end);
+        let revisions = selection.since..=selection.until.unwrap_or(u64::MAX);
         match baton_raft::blocking(move || read.select(&selection)).await.flatten() {
-            Ok(Selected { records, is_truncated: true }) => {
-                Outcome::Done(Ok(Response::TruncatedHistory(records)))
+            Ok(Selected { mut records, is_truncated }) => {
+                records.extend(unwritten.map(|r| *r).filter(|r| revisions.contains(&r.revision)));
+                Outcome::Done(Ok(match is_truncated {
+                    true => Response::TruncatedHistory(records),
+                    false => Response::History(records),
+                }))
             }
-            Ok(Selected { records, .. }) => Outcome::Done(Ok(Response::History(records))),
             Err(e) => Outcome::unknown(format!("cannot read the history of the group: {e}")),
         }
     }

@@ -1,6 +1,9 @@
 //! Checks of one state of a group, or of one record, that need no earlier state.
 
-use super::upcoming::{check_at_rest, has_room};
+use super::{
+    placements::check_even,
+    upcoming::{check_at_rest, has_room},
+};
 use crate::{CheckResult, violation};
 use baton_coordinator::{
     command::*, records::ClassicRecord, records::*, shard::Shard, types::ids::*,
@@ -151,7 +154,8 @@ pub(super) fn check_one_owner(id: &GroupId, g: &Group) -> CheckResult {
 }
 
 /// A conforming member in the state `Stable` owns all existing partitions of its target that it
-/// subscribes to (KIP-848). Otherwise it would wait for partitions that it never receives.
+/// subscribes to (KIP-848). Otherwise it would wait for partitions that it never receives. Keys
+/// are placed without changing its state, so the check `prompt` covers them instead.
 pub(super) fn check_stable_members(id: &GroupId, g: &Group) -> CheckResult {
     // An older target does not contain the topics that an expression matches now.
     if g.epoch != g.target_epoch {
@@ -170,6 +174,7 @@ pub(super) fn check_stable_members(id: &GroupId, g: &Group) -> CheckResult {
             .get(m)
             .into_iter()
             .flatten()
+            .filter(|p| !p.topic.is_keys())
             .find(|p| !x.assigned.contains_key(p) && there(p) && g.may_get(x, p))
         {
             return violation(
@@ -231,5 +236,6 @@ pub fn check_complete(id: &GroupId, g: &Group, topics: &BTreeMap<TopicName, i32>
     if let Some((p, o)) = g.owners.iter().find(|(p, o)| !g.may_get(&g.members[&o.member], p)) {
         return violation("in-pool", format!("{id}: {} keeps {p} at rest", o.member));
     }
+    check_even(id, g)?;
     check_at_rest(id, g)
 }

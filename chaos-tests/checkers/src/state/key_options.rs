@@ -58,9 +58,14 @@ impl KeyOptionsChecker {
         Ok(())
     }
 
+    /// Whether the grant with this token has this value, as far as that is known.
+    pub(super) fn is_value(&self, token: &FencingToken, value: &Option<KeyValue>) -> bool {
+        self.granted.get(token).is_none_or(|(granted, _)| granted == value)
+    }
+
     /// A response has no other value than that of the grant.
     pub(super) fn check_response(&self, v: &HeartbeatView) -> CheckResult {
-        for (p, token) in v.assignment.iter().flatten() {
+        for (p, token) in v.grants() {
             let Some((value, _)) = self.granted.get(token) else { continue };
             if let Some(sent) = v.values.get(&p.partition).filter(|v| Some(*v) != value.as_ref()) {
                 let text = format!("token {} has the values {value:?} and {sent}", token.0);

@@ -30,7 +30,7 @@ impl KeyChecker {
 
     /// A token never changes its name.
     pub(super) fn check_response(&mut self, v: &HeartbeatView) -> CheckResult {
-        for (p, token) in v.assignment.iter().flatten().filter(|(p, _)| p.topic.is_keys()) {
+        for (p, token) in v.grants().filter(|(p, _)| p.topic.is_keys()) {
             let Some(resource) = v.keys.get(&p.partition).map(resource_of) else { continue };
             let first = self.resources.entry(token.0).or_insert_with(|| resource.clone());
             if *first != resource {

@@ -67,7 +67,7 @@ impl ReleaseChecker {
 
     /// `group` is the group after the record.
     pub(super) fn follow_record(&mut self, id: &GroupId, record: &Record, group: Option<&Group>) {
-        if matches!(record, Record::History(_) | Record::Offset(_)) {
+        if matches!(record, Record::History(_) | Record::KeyHistory(_) | Record::Offset(_)) {
             return;
         }
         let before = self.due.remove(id).unwrap_or_default();

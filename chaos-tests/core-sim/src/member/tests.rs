@@ -6,6 +6,9 @@ fn response(revision: u64, partitions: i32) -> Result<Response, GroupError> {
     Ok(Response::Heartbeat(HeartbeatView {
         member: "m".into(),
         values: Default::default(),
+        accepts_differences: false,
+        granted: None,
+        assignment_count: None,
         member_epoch: 1,
         group_epoch: 1,
         member_state: MemberState::Stable,

@@ -82,6 +82,25 @@ impl Simulation {
         self.send_offset_call(&group, Command::Keys(KeysCommand::Change(change)));
     }
 
+    /// No long poll waits while its member could get or lose a key. `n` has nothing left to do.
+    pub(super) fn check_waiting_polls(&self, n: usize) -> CheckResult {
+        if self.replicas.leader != Some(n) || !self.replicas.nothing_in_flight() {
+            return Ok(());
+        }
+        let node = &self.replicas.nodes[n];
+        for (_, call) in self.open_requests.range((n, 0)..(n + 1, 0)) {
+            let c = &self.calls[*call];
+            // A crash ends earlier requests without a response.
+            if let Command::Heartbeat(h) = &c.command
+                && c.arrived > node.led_at
+                && node.shard.group(&c.group).is_some_and(|g| g.keys.is_some())
+            {
+                self.checker.check_prompt(&c.group, (&h.member, h.incarnation), node.applied)?;
+            }
+        }
+        Ok(())
+    }
+
     /// The offsets of removed keys go some time later, and those of restored keys return.
     pub(super) fn record_changed_keys(&mut self, node: usize, b: &Batch, change: &KeysChanged) {
         if !change.removed.is_empty() {
@@ -95,6 +114,12 @@ impl Simulation {
         }
         if change.pools.keys().any(has_owner) {
             self.event_counts.hit("pool of an owned key changed");
+        }
+        if !change.placed.is_empty() {
+            self.event_counts.hit(match group.is_some_and(|g| g.epoch > g.target_epoch) {
+                true => "key placed while a target is due",
+                false => "key placed",
+            });
         }
         if !change.restores {
             return;

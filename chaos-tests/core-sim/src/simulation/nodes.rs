@@ -347,6 +347,7 @@ impl Simulation {
                 }
             }
             state::check_no_refused_batches(n as u64, &self.replicas.nodes[n].shard)?;
+            self.check_waiting_polls(n)?;
         }
         self.check_phases()
     }

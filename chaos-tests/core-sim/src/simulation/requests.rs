@@ -47,7 +47,7 @@ impl Simulation {
             return;
         };
         self.note_reports(&command);
-        self.add_report(&mut command);
+        self.add_report(i, &mut command);
         let call = self.new_call(Some(i), command);
         self.send(call, to);
     }
@@ -175,6 +175,12 @@ impl Simulation {
         let (before, believed) = (p.received, p.believes(self.now));
         p.handle_response(self.now, &mut self.rng, call as u64, c.attempt, c.sent, &result);
         let changed = p.received != before;
+        if let Some((revision, known)) = p.differences.derived.take() {
+            self.checker.check_same_assignment(&p.name, revision, &known)?;
+        }
+        if let Ok(Response::Heartbeat(HeartbeatView { granted: Some(_), .. })) = result {
+            self.event_counts.hit("response with a difference");
+        }
         self.belief_started |= changed || !believed;
         if let Err(e) = &result {
             self.log_message(|w| {

@@ -32,7 +32,10 @@ const LOAD_WAIT_MS: Ms = 45_000;
 /// What the fourth member must get: an even share, less one for the rounding in each pool.
 const SHARE: usize = KEYS / 4 - 1;
 
-pub const REQUIRED_EVENTS: [&str; 7] = [
+pub const REQUIRED_EVENTS: [&str; 10] = [
+    "key placed",
+    "key placed while a target is due",
+    "response with a difference",
     "join during steady changes",
     "join during steady changes, by load",
     "join during steady changes, with a limit on moves",

@@ -1,6 +1,7 @@
 //! Tests with a lease of 1,000 ms and a heartbeat interval of 100 ms. All times are in ms.
 
 mod clock_jumps;
+mod differences;
 mod schedule;
 mod statements;
 mod strain;
@@ -127,7 +128,7 @@ fn joined(edit: impl FnOnce(&mut Config)) -> MemberStateMachine {
     let b = heartbeat(&mut m, 20);
     assert_eq!(
         (b.body.member_epoch, b.body.assignment_revision, owned(&b), b.body.subscribed_topics),
-        (1, Some(10), vec![0, 1], None)
+        (1, Some(10), vec![], None)
     );
     assert_eq!(
         accept(&mut m, b.ticket, ok(1, 10, &[], &[]), 30),

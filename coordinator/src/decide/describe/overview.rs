@@ -10,7 +10,7 @@ use crate::{
         topics::{classic_subscriptions, missing_topics},
         withheld::find_withheld,
     },
-    health::ABANDONED_MS,
+    health::{ABANDONED_MS, age_ms},
     types::{classic::ClassicGroup, ids::*, keys::keys_topic, state::*, topics::Metadata},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,11 +98,17 @@ fn consumer_partitions(group: &Group) -> (u64, u64) {
     let all = group.topics.values().map(|t| t.partitions as u64).sum();
     let is_owned =
         |(p, o): &(&Partition, &Owner)| o.state != OwnerState::Held && group.is_assignable(p);
-    // In a stable group nobody waits for a pending partition, and the other owners all count.
-    let owned = if group.state() == GroupState::Stable && group.holds.is_empty() {
-        group.members.values().map(|member| member.assigned.len()).sum()
-    } else {
-        group.owners.iter().filter(is_owned).count()
+    let owned = match group.state() {
+        // A placed key counts for its member, which gets it with its next heartbeat.
+        GroupState::Stable if group.keys.is_some() => {
+            let targeted: usize = group.target.values().map(|target| target.len()).sum();
+            targeted.saturating_sub(group.holds.keys().filter(|p| group.is_assignable(p)).count())
+        }
+        // Nobody waits for a pending partition, and the other owners all count.
+        GroupState::Stable if group.holds.is_empty() => {
+            group.members.values().map(|member| member.assigned.len()).sum()
+        }
+        _ => group.owners.iter().filter(is_owned).count(),
     };
     (all, owned as u64)
 }
@@ -142,7 +148,10 @@ fn find_problem(
             (text, last_change, EMPTY_MS)
         }
         GroupState::Empty | GroupState::Dead => return None,
-        GroupState::Stable => (permanent_defect(group, image, unowned)?, None, 0),
+        GroupState::Stable => match longest_key_wait(group, times.wall_ms) {
+            Some(ms @ REBALANCE_MS..) => (delay(group, times).0, Some(ms), 0),
+            _ => (permanent_defect(group, image, unowned)?, None, 0),
+        },
         _ => {
             let (text, for_ms) = delay(group, times);
             (text, for_ms.or(last_change), REBALANCE_MS)
@@ -150,6 +159,21 @@ fn find_problem(
     };
     let is_due = for_ms.map_or(tolerated_ms == 0, |passed| passed >= tolerated_ms);
     is_due.then_some(GroupProblem { text, for_ms })
+}
+
+/// The age of the oldest release that keeps a placed or restarting key from its member.
+fn longest_key_wait(group: &Group, wall_ms: u64) -> Option<u64> {
+    let oldest_at = |id: &MemberId| {
+        let member = group.members.get(id)?;
+        let missing = || group.unsettled_at(id).filter(|p| !member.assigned.contains_key(p));
+        let release = |p| group.members.get(&group.owners.get(p)?.member)?.pending.get(p);
+        let is_full = member.profile.room_beside(member.assigned.len() + member.pending.len()) == 0;
+        let needs_room = is_full && missing().next().is_some();
+        let releases =
+            missing().filter_map(release).chain(member.pending.values().filter(|_| needs_room));
+        releases.map(|pending| pending.revoked_at).min()
+    };
+    age_ms(group.unsettled.keys().filter_map(oldest_at).min()?, wall_ms)
 }
 
 /// A defect of the group that will not go away by waiting.
@@ -244,12 +268,8 @@ fn count(number: usize, noun: &str) -> String {
 
 /// The partitions that keep members from reaching their targets, with their current owners.
 pub fn blocked_partitions(group: &Group) -> impl Iterator<Item = (&Partition, &Owner)> {
-    let mut missing: BTreeSet<&Partition> = group
-        .members
-        .iter()
-        .filter_map(|(id, m)| group.target.get(id).map(|t| (m, t)))
-        .flat_map(|(m, t)| t.iter().filter(|p| !m.assigned.contains_key(p)))
-        .collect();
+    let missing_at = |id| group.unsettled_at(id).filter(move |p| group.targets(id, p));
+    let mut missing: BTreeSet<&Partition> = group.unsettled.keys().flat_map(missing_at).collect();
     // No member waits for a removed or suspended key, but its owner has yet to release it.
     let pending =
         group.members.values().filter(|_| group.keys.is_some()).flat_map(|m| m.pending.keys());

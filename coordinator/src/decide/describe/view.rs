@@ -11,7 +11,7 @@ use crate::{
     command::*,
     consumer_protocol::ConsumerProtocolAssignment,
     decide::topics::{classic_subscriptions, topic_metadata},
-    health::Checkup,
+    health::{Checkup, age_ms},
     timer::{Timer, Timing},
     types::{
         classic::ClassicGroup,
@@ -364,7 +364,8 @@ fn list_blockers(group: &Group, times: &LeaderTimes, shown: &Shown) -> Vec<Stuck
         let stuck = StuckView {
             member: o.member.clone(),
             partition: p.clone(),
-            since_ms: times.since_last_change(group, &o.member),
+            since_ms: release_age(group, p, o, times)
+                .unwrap_or_else(|| times.since_last_change(group, &o.member)),
             at_most_ms,
             reason: delay_reason(group, p, o),
         };
@@ -387,6 +388,12 @@ fn list_blockers(group: &Group, times: &LeaderTimes, shown: &Shown) -> Vec<Stuck
         }
     }
     all.into_values().chain(free_places(group, times, shown)).collect()
+}
+
+/// The time since a key was revoked. The history need not have a record of that.
+fn release_age(group: &Group, key: &Partition, owner: &Owner, times: &LeaderTimes) -> Option<u64> {
+    let pending = group.members.get(&owner.member)?.pending.get(key)?;
+    age_ms(pending.revoked_at, times.now_ms).filter(|_| key.topic.is_keys())
 }
 
 /// The partitions that are free because rebalancing is paused.

@@ -23,7 +23,7 @@ use crate::{
     },
     draft::Draft,
     reconcile,
-    types::{ids::*, state::*},
+    types::{encoding::FeatureLevel, ids::*, state::*},
 };
 
 const REBALANCE_TIMEOUT_MS: std::ops::RangeInclusive<u64> = 1_000..=3_600_000;
@@ -63,6 +63,7 @@ pub fn heartbeat(
     let response = if draft.unfinished { brief_heartbeat_view } else { heartbeat_view };
     let accepts_statements = accepts_statements(draft);
     let mut view = HeartbeatView { accepts_statements, ..response(g, m, heartbeat) };
+    view.accepts_differences = draft.has_level(FeatureLevel::V0_10);
     view.withheld = draft.context.withheld;
     Ok(Response::Heartbeat(view))
 }
@@ -129,6 +130,7 @@ fn validate_statements(heartbeat: &Heartbeat) -> Result<(), GroupError> {
         }
         Some(_) => "leaving_ms",
         None if heartbeat.hands_over => "handing_over",
+        None if heartbeat.differences => "differences",
         None if heartbeat.give_up.is_empty() => return Ok(()),
         None => "give_up",
     };

@@ -11,11 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 pub fn heartbeat_view(group: &Group, member: &Member, heartbeat: &Heartbeat) -> HeartbeatView {
     let current =
         heartbeat.epoch > 0 && heartbeat.assignment_revision == member.assignment_revision;
-    let assignment: Option<BTreeMap<Partition, FencingToken>> =
-        (!current).then(|| member.assigned.iter().map(|(p, x)| (p.clone(), x.token)).collect());
+    // A join replaces the member's grants without revoking them all (`safety.md` 55).
+    let is_difference = heartbeat.differences && heartbeat.assignment_revision >= member.joined_at;
+    let grants: Option<BTreeMap<Partition, FencingToken>> =
+        (!current).then(|| match is_difference {
+            true => member.granted_since(heartbeat.assignment_revision),
+            false => member.assigned.iter().map(|(p, x)| (p.clone(), x.token)).collect(),
+        });
     let upcoming = if current { BTreeMap::new() } else { upcoming(group, member) };
     let partitions: Vec<&Partition> =
-        assignment.iter().flat_map(BTreeMap::keys).chain(upcoming.keys()).collect();
+        grants.iter().flat_map(BTreeMap::keys).chain(upcoming.keys()).collect();
     let topic_ids = partitions
         .chunk_by(|a, b| a.topic == b.topic)
         .filter_map(|part| group.topics.get(&part[0].topic).map(|t| (part[0].topic.clone(), t.id)))
@@ -23,13 +28,18 @@ pub fn heartbeat_view(group: &Group, member: &Member, heartbeat: &Heartbeat) -> 
     let (taken, revoking): (Vec<_>, Vec<_>) =
         member.pending.keys().partition(|p| member.taken(p).is_some());
     let (taken, revoking) = (taken.into_iter(), revoking.into_iter());
+    let keys = group.key_names(partitions.into_iter());
+    let values = grants.as_ref().map(|grants| new_values(group, member, grants, heartbeat));
+    let (assignment, granted) = if is_difference { (None, grants) } else { (grants, None) };
     HeartbeatView {
-        keys: group.key_names(partitions.into_iter()),
+        assignment_count: granted.as_ref().map(|_| member.assigned.len() as u64),
         assignment,
+        granted,
         pending_revocation: revoking.cloned().collect(),
         taken: taken.cloned().collect(),
         topic_ids,
-        values: if current { BTreeMap::new() } else { new_values(group, member, heartbeat) },
+        keys,
+        values: values.unwrap_or_default(),
         upcoming,
         ..brief_heartbeat_view(group, member, heartbeat)
     }
@@ -37,11 +47,16 @@ pub fn heartbeat_view(group: &Group, member: &Member, heartbeat: &Heartbeat) -> 
 
 /// A value is fixed for a grant or a preparation, so the member needs it only until it has applied
 /// the revision that brought it.
-fn new_values(group: &Group, member: &Member, heartbeat: &Heartbeat) -> BTreeMap<i32, KeyValue> {
+fn new_values(
+    group: &Group,
+    member: &Member,
+    grants: &BTreeMap<Partition, FencingToken>,
+    heartbeat: &Heartbeat,
+) -> BTreeMap<i32, KeyValue> {
     let Some(table) = group.keys.as_ref().filter(|table| table.value_bytes() > 0) else {
         return BTreeMap::new();
     };
-    let granted = member.assigned.iter().map(|(p, grant)| (p, grant.granted_at));
+    let granted = grants.keys().map(|p| (p, member.assigned[p].granted_at));
     let asked = member.upcoming.iter().map(|(p, preparation, _)| (p, preparation.id));
     granted
         .chain(asked)
@@ -79,6 +94,8 @@ pub fn brief_heartbeat_view(
         lease_ms: lease_ms(member.session_advertised_ms),
         assignment_revision: member.assignment_revision,
         assignment: None,
+        granted: None,
+        assignment_count: None,
         pending_revocation: BTreeSet::new(),
         taken: BTreeSet::new(),
         topic_ids: BTreeMap::new(),
@@ -91,6 +108,7 @@ pub fn brief_heartbeat_view(
         accepts_stalled: true,
         // The caller knows these.
         accepts_statements: false,
+        accepts_differences: false,
         withheld: None,
     }
 }
@@ -104,8 +122,11 @@ fn notices(group: &Group, member: &Member, heartbeat: &Heartbeat) -> Vec<Notice>
     }
     let unconfirmed = |(p, x): &(&Partition, &Pending)| match &heartbeat.owned {
         // A member that still uses a revoked partition lists it in `owned`, and confirms the
-        // revocation later.
-        Some(owned) => !owned.contains(*p),
+        // revocation later. With `obeys_taken`, it need not list one that it believes to keep.
+        Some(owned) => {
+            !owned.contains(*p)
+                && (!heartbeat.obeys_taken || heartbeat.assignment_revision >= x.revoked_at)
+        }
         // A member may omit `owned` until it learns of the revocation.
         None => {
             heartbeat.assignment_revision.0 == 0 || heartbeat.assignment_revision >= x.revoked_at

@@ -25,7 +25,8 @@ impl ReportedChange {
                 if !matches!(record.kind, HistoryKind::Moved | HistoryKind::Revoking) =>
             {
                 let (kind, cause) = (record.kind.clone().into(), record.cause.clone());
-                Some(Self { group: group.clone(), kind, cause, rebalance_ms: record.took_ms })
+                let rebalance_ms = record.took_ms.filter(|_| record.kind != HistoryKind::Keys);
+                Some(Self { group: group.clone(), kind, cause, rebalance_ms })
             }
             _ => None,
         }
