@@ -32,6 +32,8 @@ type Guard struct {
 	end atomic.Int64
 	// hasExpired is final, even if a late renewal extends the lease: the handler may have quit.
 	hasExpired atomic.Bool
+	// onExpiry, if set, is called when hasExpired becomes true. It must not block.
+	onExpiry   func()
 	progressed atomic.Int64
 	load       loadCounter
 	admission  admission
@@ -98,8 +100,8 @@ func (g *Guard) Remaining() time.Duration {
 
 func (g *Guard) validity() time.Duration {
 	left := g.remaining()
-	if left == 0 {
-		g.hasExpired.Store(true)
+	if left == 0 && !g.hasExpired.Swap(true) && g.onExpiry != nil {
+		g.onExpiry()
 	}
 	if g.hasExpired.Load() {
 		return 0

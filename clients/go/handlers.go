@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
-	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"baton/internal/clock"
+	"baton/internal/compact"
 	"baton/internal/hook"
 	"baton/internal/machine"
 )
@@ -40,13 +41,16 @@ type handlers struct {
 	all       map[hook.Place]*work
 	published sync.Map
 	// backoffs are kept for partitions that were given up, since they may come back at once.
-	backoffs map[hook.Place]backoff
+	backoffs compact.Map[hook.Place, backoff]
+	// watched has the work that can turn out to be stuck. A healthy handler is not among it, unless
+	// there is a progress timeout.
+	watched  []*work
 	finished []*work
 	givingUp []*work
 }
 
 func newHandlers(l *lease) *handlers {
-	return &handlers{lease: l, all: map[hook.Place]*work{}, backoffs: map[hook.Place]backoff{}}
+	return &handlers{lease: l, all: map[hook.Place]*work{}}
 }
 
 // of returns the work of those grants that have one.
@@ -79,16 +83,18 @@ func (h *handlers) startOne(g machine.Grant, end time.Duration) *work {
 	w := &work{lease: h.lease, grant: g, grantedAt: clock.Now(), done: make(chan struct{})}
 	w.guard, w.cancel = newGuard(h.ctx, h.lease, h.place(g.Partition, g.Key, g.Value), g.Token)
 	w.guard.end.Store(int64(end))
+	w.guard.onExpiry = func() { h.post(func() { h.startWatching(w) }) }
 	w.guard.load.isUsed = &h.meter.hasOwnUnit
 	w.lacksState.Store(h.program.prepare != nil)
 	id := idOf(w.guard.place)
-	w.backoff = h.backoffs[id]
-	delete(h.backoffs, id)
+	w.backoff = h.backoffs.Get(id)
+	h.backoffs.Delete(id)
 	early := h.preparations.take(g.Partition)
 	w.hasStalled.Store(h.stalls.noteGrant(g, h.program.prepare != nil && !early.hasState()))
 	go w.run(h.all[id], w.backoff, early)
 	h.all[id] = w
 	h.published.Store(id, w)
+	h.startWatching(w)
 	return w
 }
 
@@ -105,7 +111,7 @@ func (h *handlers) stop(grants []machine.Grant, cause *Error) {
 		w.stopped = cause
 		w.guard.admission.close()
 		if w.reason != "" {
-			h.backoffs[idOf(w.guard.place)] = w.backoff
+			h.backoffs.Set(idOf(w.guard.place), w.backoff)
 		}
 		if !w.guard.admission.hasRequests() {
 			h.stopHandler(w)
@@ -245,36 +251,62 @@ func (h *handlers) tryToGiveUp(w *work, now time.Duration) {
 	}
 }
 
+// startWatching is for work that has begun, failed or seen its guard expire.
+func (h *handlers) startWatching(w *work) {
+	if !w.isWatched {
+		w.isWatched = true
+		h.watched = append(h.watched, w)
+	}
+}
+
 // watch gives up the partitions that are held without work, or names them in the log.
 func (h *handlers) watch(now time.Duration) {
 	// Keys come and go, so their pauses must not pile up.
-	maps.DeleteFunc(h.backoffs, func(_ hook.Place, b backoff) bool { return now >= b.until+backoffRetention })
+	h.backoffs.DeleteFunc(func(_ hook.Place, b backoff) bool { return now >= b.until+backoffRetention })
 	if len(h.givingUp) > 0 {
 		h.scheduleReport()
 	}
-	for _, w := range h.all {
-		if w.stopped != nil && w.guard.hasExpired.Load() {
+	h.watched = slices.DeleteFunc(h.watched, func(w *work) bool {
+		w.isWatched = h.all[idOf(w.guard.place)] == w && h.inspect(w, now)
+		return !w.isWatched
+	})
+}
+
+// inspect reports whether the work needs further watching.
+func (h *handlers) inspect(w *work, now time.Duration) bool {
+	if w.stopped != nil {
+		if w.guard.hasExpired.Load() {
 			// An expired guard does not wait for requests, even if the lease was renewed later.
 			w.cancel(ErrLost)
 		}
-		if w.stopped != nil || w.guard.remaining() == 0 {
-			continue
-		}
-		idle, limit := now-time.Duration(w.guard.progressed.Load()), h.options.ProgressTimeout
-		switch phase := w.phase.Load(); {
-		case w.guard.hasExpired.Load():
-			w.cancel(ErrLost)
-			h.giveUpIdle(w, "the lease was renewed too late")
-		case phase == waiting && idle > lostHandlerTimeout:
+		return false
+	}
+	if w.guard.remaining() == 0 {
+		return true
+	}
+	idle, limit := now-time.Duration(w.guard.progressed.Load()), h.options.ProgressTimeout
+	switch phase, lacksState := w.phase.Load(), w.lacksState.Load(); {
+	case w.guard.hasExpired.Load():
+		w.cancel(ErrLost)
+		h.giveUpIdle(w, "the lease was renewed too late")
+	case phase == waiting:
+		if idle > lostHandlerTimeout {
 			h.giveUpIdle(w, "a request or the handler from a previous grant has not returned")
-		case phase == running && !w.lacksState.Load() && limit > 0 && idle > limit:
-			h.giveUpIdle(w, fmt.Sprintf("no progress for %s", limit))
-		case phase == running && w.lacksState.Load() && idle > loadingWarning:
+		}
+	case phase == running && lacksState:
+		if idle > loadingWarning {
 			// So the warning is repeated only after the same time.
 			w.guard.Progress()
 			h.log.about(placesOf(w), slog.LevelWarn, "stalled, Prepare has not returned")
 		}
+	case phase == running && limit > 0:
+		if idle > limit {
+			h.giveUpIdle(w, fmt.Sprintf("no progress for %s", limit))
+		}
+	default:
+		return false
 	}
+	return true
 }
 
 // abandon ends all guards, and returns the partitions whose handlers or requests still run.

@@ -19,8 +19,9 @@ const (
 	// tickInterval bounds how late the loop notices a jump of the wall clock or a suspension.
 	tickInterval  = 250 * time.Millisecond
 	watchInterval = 500 * time.Millisecond
-	// Each report causes a heartbeat that lists all partitions. So it waits in proportion to their
-	// number, and takes along what happens meanwhile.
+	// Each report causes a heartbeat, which lists all stopping and stalled partitions, and whose
+	// response can list all upcoming ones. So it waits in proportion to their number, and takes along
+	// what happens meanwhile.
 	reportDelayPerPartition = 25 * time.Microsecond
 )
 
@@ -119,7 +120,7 @@ func (l *lease) after(d time.Duration, f func()) *time.Timer {
 }
 
 func (l *lease) scheduleReport() {
-	size := len(l.handlers.all) + len(l.preparations.entries)
+	size := l.machine.Stopping() + l.stalls.current.Len() + len(l.preparations.entries)
 	l.reportAt = min(l.reportAt, clock.Now()+time.Duration(size)*reportDelayPerPartition)
 }
 

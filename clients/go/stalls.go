@@ -2,11 +2,11 @@ package baton
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"baton/internal/compact"
 	"baton/internal/hook"
 	"baton/internal/machine"
 )
@@ -45,13 +45,13 @@ type stallEntry struct {
 // stalls tracks the granted partitions that are loading or failing. It belongs to the loop.
 type stalls struct {
 	isAccepted      bool
-	current, former map[hook.Place]*stall
+	current, former compact.Map[hook.Place, *stall]
 	// due is when an extra heartbeat is due.
 	due, nextHurry, nextSweep time.Duration
 }
 
 func newStalls() *stalls {
-	return &stalls{current: map[hook.Place]*stall{}, former: map[hook.Place]*stall{}, due: machine.Never}
+	return &stalls{due: machine.Never}
 }
 
 func idOfGrant(g machine.Grant) hook.Place {
@@ -61,17 +61,17 @@ func idOfGrant(g machine.Grant) hook.Place {
 // noteGrant reports whether the partition is stalled from the start.
 func (s *stalls) noteGrant(g machine.Grant, isCold bool) bool {
 	id := idOfGrant(g)
-	old := cmp.Or(s.current[id], s.former[id], &stall{})
-	delete(s.current, id)
-	delete(s.former, id)
+	old := cmp.Or(s.current.Get(id), s.former.Get(id), &stall{})
+	s.current.Delete(id)
+	s.former.Delete(id)
 	if isCold || old.failure != "" {
-		s.current[id] = &stall{g, old.failure, old.recovery, machine.Never}
+		s.current.Set(id, &stall{g, old.failure, old.recovery, machine.Never})
 	}
-	return s.current[id] != nil
+	return s.current.Has(id)
 }
 
 func (s *stalls) noteStart(g machine.Grant, now time.Duration) {
-	if x := s.current[idOfGrant(g)]; x != nil && x.grant == g {
+	if x := s.current.Get(idOfGrant(g)); x != nil && x.grant == g {
 		x.expiresAt = now + x.recovery
 		if x.failure == "" && s.isAccepted {
 			s.due = min(s.due, max(now+hurryDelay, s.nextHurry))
@@ -80,13 +80,13 @@ func (s *stalls) noteStart(g machine.Grant, now time.Duration) {
 }
 
 func (s *stalls) noteSuccess(g machine.Grant) {
-	if x := s.current[idOfGrant(g)]; x != nil && x.grant == g {
+	if x := s.current.Get(idOfGrant(g)); x != nil && x.grant == g {
 		x.expiresAt = 0
 	}
 }
 
 func (s *stalls) noteFailure(g machine.Grant, text string, ran time.Duration) {
-	x := s.current[idOfGrant(g)]
+	x := s.current.Get(idOfGrant(g))
 	if x != nil && x.grant != g {
 		return
 	}
@@ -99,7 +99,7 @@ func (s *stalls) noteFailure(g machine.Grant, text string, ran time.Duration) {
 		recovery = min(max(2*ran, recoveryMin), recoveryMax)
 	}
 	text = strings.Clone(strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], ""))
-	s.current[idOfGrant(g)] = &stall{g, cmp.Or(text, "an error without a message"), recovery, machine.Never}
+	s.current.Set(idOfGrant(g), &stall{g, cmp.Or(text, "an error without a message"), recovery, machine.Never})
 }
 
 // takeDue reports whether to send an extra heartbeat now.
@@ -108,7 +108,7 @@ func (s *stalls) takeDue(now time.Duration) bool {
 		return false
 	}
 	s.due = machine.Never
-	s.nextHurry = now + hurryInterval + time.Duration(len(s.current))*reportDelayPerPartition
+	s.nextHurry = now + hurryInterval + time.Duration(s.current.Len())*reportDelayPerPartition
 	return true
 }
 
@@ -117,17 +117,18 @@ func (s *stalls) report(hasGrant func(machine.Grant) bool, now time.Duration) []
 	s.due = machine.Never
 	if now >= s.nextSweep {
 		s.nextSweep = now + sweepInterval
-		maps.DeleteFunc(s.former, func(_ hook.Place, x *stall) bool { return now >= x.expiresAt })
+		s.former.DeleteFunc(func(_ hook.Place, x *stall) bool { return now >= x.expiresAt })
 	}
 	var all []*stall
-	for id, x := range s.current {
+	for id, x := range s.current.All() {
 		if now < x.expiresAt && hasGrant(x.grant) {
 			all = append(all, x)
 			continue
 		}
-		delete(s.current, id)
+		s.current.Delete(id)
 		if now < x.expiresAt && x.failure != "" {
-			x.expiresAt, s.former[id] = now+failureRetention, x
+			x.expiresAt = now + failureRetention
+			s.former.Set(id, x)
 		}
 	}
 	if !s.isAccepted || len(all) == 0 {

@@ -62,7 +62,7 @@ type work struct {
 	isDrained bool
 	// reason is why another member should get the partition.
 	reason                            string
-	isGivingUp, hasWarned             bool
+	isGivingUp, hasWarned, isWatched  bool
 	hasEnded, isConfirmed, isReported bool
 }
 
@@ -142,6 +142,7 @@ func (w *work) retry(b backoff, early **loading) {
 		w.hasStalled.Store(true)
 		l.post(func() {
 			l.stalls.noteFailure(w.grant, text, ran)
+			l.handlers.startWatching(w)
 			// No other member could get the partition now. But after ErrLost, no retry can succeed.
 			mustKeep := l.machine.IsCutOff() && !isLost
 			if w.backoff = last; count >= l.options.MaxFailures && !mustKeep {

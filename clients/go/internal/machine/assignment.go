@@ -1,6 +1,10 @@
 package machine
 
-import "time"
+import (
+	"maps"
+	"slices"
+	"time"
+)
 
 // Finished tells the machine that the program has stopped these partitions after a [Revoke] or,
 // with wereLost, after a [Lose].
@@ -12,8 +16,9 @@ func (m *Machine) Finished(grants []Grant, wereLost bool, now time.Duration) {
 	}
 	var stopped []Grant
 	for _, g := range grants {
-		if o := m.owned[g.Partition]; o != nil && o.Token == g.Token && o.use == expected {
-			delete(m.owned, g.Partition)
+		if m.owned.isIn(g, expected) {
+			m.owned.remove(g.Partition)
+			m.unsettled = append(m.unsettled, g.Partition)
 			stopped = append(stopped, g)
 		}
 	}
@@ -21,7 +26,7 @@ func (m *Machine) Finished(grants []Grant, wereLost bool, now time.Duration) {
 		m.emit(Effect{Kind: Stop, Grants: stopped})
 	}
 	m.confirmStopped(len(stopped) > 0, now)
-	if m.phase == losing && len(m.owned) == 0 {
+	if m.phase == losing && m.owned.isEmpty() {
 		m.scheduleJoin(now)
 	} else if m.phase == joined {
 		m.applyAssignmentStep(now)
@@ -32,16 +37,15 @@ func (m *Machine) Finished(grants []Grant, wereLost bool, now time.Duration) {
 // is revoked like others. The result is false, and nothing changes, if the coordinator does not
 // support this or the member does not use the partition.
 func (m *Machine) GiveUp(g Grant, reason string, hasEnded bool, now time.Duration) bool {
-	o := m.owned[g.Partition]
-	if !m.canState || m.phase != joined || o == nil || o.Token != g.Token || o.use != active {
+	if !m.canState || m.phase != joined || !m.owned.isIn(g, active) {
 		return false
 	}
 	m.givenUp[g.Partition] = giveUp{g.Partition, shorten(reason), g.Token}
 	if hasEnded {
-		delete(m.owned, g.Partition)
+		m.owned.remove(g.Partition)
 		m.emit(Effect{Kind: Stop, Grants: []Grant{g}})
 	} else {
-		m.emit(Effect{Kind: Revoke, Grants: m.mark(revoking, g.Partition)})
+		m.revoke([]Partition{g.Partition})
 	}
 	m.reportNews(now)
 	return true
@@ -61,67 +65,96 @@ func (m *Machine) capTaken(r *Response, now time.Duration) {
 		at = now
 	}
 	for _, p := range flatten(r.Taken) {
-		if o := m.owned[p]; o != nil && o.cap == Never && o.use != lost {
-			o.cap = at
-			m.emit(Effect{Kind: Cap, Grants: []Grant{o.Grant}, At: at})
+		if m.owned.setCap(p, at) {
+			m.emit(Effect{Kind: Cap, Grants: []Grant{m.owned.all[p].Grant}, At: at})
 		}
 	}
 }
 
-// loseUnlisted loses what a newer assignment's response does not list, even while the member leaves.
-func (m *Machine) loseUnlisted(r *Response, now time.Duration) {
-	listed := map[Partition]bool{}
-	for _, t := range r.Assignment {
-		for _, x := range t.Partitions {
-			listed[Partition{t.Topic, x.Number}] = true
+// addsUp reports whether a difference leads to an assignment of the size that the coordinator states.
+func (m *Machine) addsUp(r *Response) bool {
+	count := len(m.assignment)
+	for p := range r.named() {
+		if m.isAssigned(p) {
+			count--
 		}
 	}
-	for _, p := range flatten(r.Taken, r.PendingRevocation) {
-		listed[p] = true
+	for range r.grants() {
+		count++
 	}
-	m.loseWhere("taken", now, func(o *owned) bool { return o.use != lost && !listed[o.Partition] })
+	return r.Granted != nil && r.AssignmentCount != nil && *r.AssignmentCount == count
+}
+
+// loseUnlisted loses what is neither in a newer assignment nor revoked, even while the member leaves.
+func (m *Machine) loseUnlisted(r *Response, now time.Duration) {
+	named := r.named()
+	isUnlisted := func(h *holding) bool { return isInUse(h) && !named[h.Partition] }
+	if r.Assignment != nil {
+		m.lose(m.owned.search(isUnlisted), "taken", now)
+		return
+	}
+	// A difference does not repeat the partitions that stay.
+	unlisted := sorted(m.owned.stopping.All(), isUnlisted)
+	m.lose(slices.DeleteFunc(unlisted, m.isAssigned), "taken", now)
 }
 
 // takeAssignment stores a newer assignment.
 func (m *Machine) takeAssignment(r *Response) {
 	m.seen = r.AssignmentRevision
-	m.values = m.values.complete(r)
+	m.values.complete(r)
 	if m.waitsUntil == Never {
-		m.upcoming.take(r.Assignment, r.Upcoming)
+		m.upcoming.take(r.grantedTopics(), r.Upcoming)
 	} else {
-		m.upcoming.take(r.Assignment, nil)
+		m.upcoming.take(r.grantedTopics(), nil)
 	}
-	clear(m.assignment)
-	for _, t := range r.Assignment {
-		for _, x := range t.Partitions {
-			p := Partition{t.Topic, x.Number}
-			m.assignment[p] = Grant{p, x.Token, x.Key, x.Value}
+	for p, e := range m.upcoming.entries {
+		if !e.hasStarted {
+			m.unsettled = append(m.unsettled, p)
 		}
 	}
-	for p, g := range m.givenUp {
-		if current, ok := m.assignment[p]; !ok || current.Token != g.token {
-			delete(m.givenUp, p)
-		}
+	if r.Assignment != nil {
+		m.doubtsAssignment = false
+		m.unsettled = slices.AppendSeq(m.unsettled, maps.Keys(m.assignment))
+		clear(m.assignment)
 	}
+	for _, p := range r.withdrawn() {
+		delete(m.assignment, p)
+		m.unsettled = append(m.unsettled, p)
+	}
+	for g := range r.grants() {
+		m.assignment[g.Partition] = g
+		m.unsettled = append(m.unsettled, g.Partition)
+	}
+	maps.DeleteFunc(m.givenUp, func(p Partition, g giveUp) bool {
+		current, isAssigned := m.assignment[p]
+		return !isAssigned || current.Token != g.token
+	})
 }
 
 // applyAssignmentStep revokes what is not in the newest assignment, and grants what is new in it.
 func (m *Machine) applyAssignmentStep(now time.Duration) {
-	m.revokeWhere(func(o *owned) bool { return o.use == active && !m.isAssigned(o) })
-	added := sorted(m.assignment, func(g Grant) bool {
-		former, isGivenUp := m.givenUp[g.Partition]
-		return m.owned[g.Partition] == nil && (!isGivenUp || former.token != g.Token)
-	})
-	for _, p := range added {
-		m.owned[p] = &owned{Grant: m.assignment[p], cap: Never}
+	slices.SortFunc(m.unsettled, Partition.Compare)
+	unsettled := slices.Compact(m.unsettled)
+	m.unsettled = nil
+	var unwanted []Partition
+	var added []Grant
+	for _, p := range unsettled {
+		wanted, isAssigned := m.assignment[p]
+		switch h := m.owned.all[p]; {
+		case h != nil && isActive(h) && (!isAssigned || wanted.Token != h.Token):
+			unwanted = append(unwanted, p)
+		case h == nil && isAssigned && !m.hasGivenUp(wanted):
+			m.owned.add(wanted)
+			added = append(added, wanted)
+		}
 	}
+	m.revoke(unwanted)
 	if len(added) > 0 {
-		m.emit(Effect{Kind: Granted, Grants: m.mark(active, added...)})
+		m.emit(Effect{Kind: Granted, Grants: added})
 	}
-	m.upcoming.start(func(p Partition) bool {
-		_, isAssigned := m.assignment[p]
-		return isAssigned || m.owned[p] != nil
-	})
+	m.upcoming.start(slices.DeleteFunc(unsettled, func(p Partition) bool {
+		return m.isAssigned(p) || m.owned.has(p)
+	}))
 	// An assignment is applied when all revocations and losses are complete, or at once if the
 	// coordinator learns of each of them alone.
 	if isSettled := m.isSettled(); m.applied != m.seen && (isSettled || m.canState) {
@@ -129,7 +162,7 @@ func (m *Machine) applyAssignmentStep(now time.Duration) {
 		// A revocation is confirmed at once. Otherwise the next long poll names the revision.
 		if isSettled && (m.isRevoking || m.inFlight != nil) {
 			m.reportNews(now)
-		} else if isSettled {
+		} else {
 			m.due = now
 		}
 	}
@@ -141,51 +174,38 @@ func (m *Machine) loseAll(reason string, at, now time.Duration, rejoinAfterMs in
 	clear(m.givenUp)
 	m.upcoming.discard()
 	m.rejoinAfterMs = rejoinAfterMs
-	m.loseWhere(reason, at, func(o *owned) bool { return o.use != lost })
+	m.lose(m.owned.search(isInUse), reason, at)
 	if m.phase != leaving {
 		m.phase = losing
-		if len(m.owned) == 0 {
+		if m.owned.isEmpty() {
 			m.scheduleJoin(now)
 		}
 	}
 }
 
-func (m *Machine) isAssigned(o *owned) bool {
-	g, ok := m.assignment[o.Partition]
-	return ok && g.Token == o.Token
+func (m *Machine) isAssigned(p Partition) bool {
+	_, found := m.assignment[p]
+	return found
 }
 
-func (m *Machine) isSettled() bool {
-	return !m.ownsAny(func(o *owned) bool { return o.use != active || !m.isAssigned(o) })
+func (m *Machine) hasGivenUp(g Grant) bool {
+	former, found := m.givenUp[g.Partition]
+	return found && former.token == g.Token
 }
 
-func (m *Machine) ownsAny(condition func(*owned) bool) bool {
-	for _, o := range m.owned {
-		if condition(o) {
-			return true
-		}
-	}
-	return false
-}
+// isSettled reports, after a step, whether the member owns only what the newest assignment has.
+func (m *Machine) isSettled() bool { return m.Stopping() == 0 }
 
-func (m *Machine) revokeWhere(condition func(*owned) bool) {
-	if found := sorted(m.owned, condition); len(found) > 0 {
-		m.emit(Effect{Kind: Revoke, Grants: m.mark(revoking, found...)})
+// revoke asks the program to stop these active partitions.
+func (m *Machine) revoke(partitions []Partition) {
+	if len(partitions) > 0 {
+		m.emit(Effect{Kind: Revoke, Grants: m.owned.stop(revoking, partitions)})
 	}
 }
 
-func (m *Machine) loseWhere(reason string, at time.Duration, condition func(*owned) bool) {
-	if found := sorted(m.owned, condition); len(found) > 0 {
-		m.emit(Effect{Kind: Lose, Grants: m.mark(lost, found...), Reason: reason, At: at})
+// lose ends the use of these owned partitions.
+func (m *Machine) lose(partitions []Partition, reason string, at time.Duration) {
+	if len(partitions) > 0 {
+		m.emit(Effect{Kind: Lose, Grants: m.owned.stop(lost, partitions), Reason: reason, At: at})
 	}
-}
-
-// mark sets the use of owned partitions and returns their grants.
-func (m *Machine) mark(u use, partitions ...Partition) []Grant {
-	grants := make([]Grant, len(partitions))
-	for i, p := range partitions {
-		m.owned[p].use = u
-		grants[i] = m.owned[p].Grant
-	}
-	return grants
 }

@@ -1,6 +1,9 @@
 package machine
 
-import "time"
+import (
+	"maps"
+	"time"
+)
 
 const (
 	retryMinMs     = 50
@@ -38,6 +41,8 @@ type ticket struct {
 	hedged bool
 	// states: it has statements. leaves: it says that the member leaves.
 	states, leaves bool
+	// differences: its response may list only the new grants.
+	differences bool
 }
 
 // NextHeartbeat returns a heartbeat if one is due. A confirmation replaces a long poll in flight.
@@ -60,6 +65,7 @@ func (m *Machine) NextHeartbeat(now time.Duration) *Heartbeat {
 		states: m.epoch > 0 && m.canState,
 	}
 	t.leaves = t.states && m.phase == leaving && m.worksUntil != Never
+	t.differences = t.states && m.acceptsDifferences && m.phase == joined && !m.doubtsAssignment
 	m.inFlight = t
 	timeout := m.usualTimeoutMs() * m.strain.factor()
 	atRisk := m.deadline != Never && (m.failures > 0 || m.leaseLeftMs(now) < m.leaseMs/2)
@@ -89,17 +95,17 @@ func (m *Machine) request(t *ticket, timeoutMs int64) Request {
 		TimeoutMs:          timeoutMs,
 		Prepared:           m.upcoming.sendReports(t.number),
 	}
-	// An idle member's heartbeat has the same size however many partitions it owns.
 	if t.waitMs == 0 || m.isRevoking || len(m.givenUp) > 0 {
-		r.Owned = m.ownedByTopic()
+		// No revocation up to this revision concerns an active partition.
+		r.Owned = m.stoppingByTopic()
 	}
 	if m.epoch == 0 {
 		join := m.config.Join
 		r.Join, r.AssignmentRevision = &join, m.seen
 	}
 	if t.states {
-		r.ObeysTaken, r.HandingOver = true, m.waitsUntil != Never
-		for _, p := range sorted(m.givenUp, nil) {
+		r.ObeysTaken, r.Differences, r.HandingOver = true, t.differences, m.waitsUntil != Never
+		for _, p := range sorted(maps.All(m.givenUp), nil) {
 			r.GiveUp = append(r.GiveUp, m.givenUp[p])
 		}
 	}
@@ -110,9 +116,9 @@ func (m *Machine) request(t *ticket, timeoutMs int64) Request {
 	return r
 }
 
-func (m *Machine) ownedByTopic() *[]TopicPartitions {
+func (m *Machine) stoppingByTopic() *[]TopicPartitions {
 	topics := []TopicPartitions{}
-	for _, p := range sorted(m.owned, nil) {
+	for _, p := range sorted(m.owned.stopping.All(), nil) {
 		if len(topics) == 0 || topics[len(topics)-1].Topic != p.Topic {
 			topics = append(topics, TopicPartitions{Topic: p.Topic})
 		}
@@ -125,7 +131,7 @@ func (m *Machine) ownedByTopic() *[]TopicPartitions {
 func (m *Machine) shouldHeartbeat() bool {
 	// A member whose lease expires while it leaves does not join again.
 	if m.phase == leaving {
-		return m.epoch > 0 && (len(m.owned) > 0 || m.mustSayThatItLeaves())
+		return m.epoch > 0 && (!m.owned.isEmpty() || m.mustSayThatItLeaves())
 	}
 	return m.phase != losing
 }
@@ -148,7 +154,7 @@ func (m *Machine) shouldLongPoll(t *ticket, epochChanged bool, now time.Duration
 	// 90 % of the wait is enough: the server has another clock.
 	waited := t.waitMs >= longPollMinMs && now >= t.sentAt+millis(t.waitMs)/10*9
 	return m.failedPolls < failedPollsMax && m.longPollMs() > 0 && m.applied == m.seen &&
-		m.isSettled() && (t.waitMs == 0 || epochChanged || waited)
+		(m.isSettled() || m.canState) && (t.waitMs == 0 || epochChanged || waited)
 }
 
 func (m *Machine) scheduleHeartbeat(t *ticket, now time.Duration) {

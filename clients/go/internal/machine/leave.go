@@ -13,7 +13,7 @@ func (m *Machine) Leave() {
 	m.upcoming.discard()
 	clear(m.assignment)
 	clear(m.givenUp)
-	m.revokeWhere(isActive)
+	m.revoke(m.owned.search(isActive))
 }
 
 // LeaveWithin is like Leave, and tells the coordinator how long the process can still work. The
@@ -40,7 +40,7 @@ func (m *Machine) HandOver(limit, finish, now time.Duration) {
 // membership.
 func (m *Machine) CanLeave() bool {
 	joins := m.epoch == 0 && m.inFlight != nil
-	return m.phase == leaving && len(m.owned) == 0 && !joins && !m.mustSayThatItLeaves()
+	return m.phase == leaving && m.owned.isEmpty() && !joins && !m.mustSayThatItLeaves()
 }
 
 // continueHandOver leaves if there is nothing to wait for, and reports whether it still waits.
@@ -48,7 +48,7 @@ func (m *Machine) continueHandOver(now time.Duration) bool {
 	if m.waitsUntil == Never {
 		return false
 	}
-	waits := now < m.waitsUntil && m.phase == joined && m.canState && m.ownsAny(isActive)
+	waits := now < m.waitsUntil && m.phase == joined && m.canState && m.owned.hasActive()
 	if !waits {
 		m.LeaveWithin(max(m.handsOverUntil-now, 0).Truncate(time.Millisecond), now)
 	}

@@ -3,6 +3,9 @@
 //
 // It does the same as the state machine of the Rust library, step by step, and its test replays
 // recorded steps of that one. Times are readings of clock.Now.
+//
+// A step visits only the partitions that a response or a callback names, so its cost does not grow
+// with the assignment.
 package machine
 
 import (
@@ -40,23 +43,6 @@ const (
 	leaving
 )
 
-type use int
-
-const (
-	active use = iota
-	revoking
-	lost
-)
-
-type owned struct {
-	Grant
-	use use
-	// cap ends the use even if the lease is renewed.
-	cap time.Duration
-}
-
-func isActive(o *owned) bool { return o.use == active }
-
 // A Machine is a member of a group. It is not safe for concurrent use.
 type Machine struct {
 	config      Config
@@ -69,7 +55,12 @@ type Machine struct {
 	// that is completely carried out.
 	seen, applied int64
 	assignment    map[Partition]Grant
-	owned         map[Partition]*owned
+	// doubtsAssignment: a response did not fit the assignment, so the member asks for the whole one.
+	doubtsAssignment bool
+	owned            holdings
+	// unsettled has the partitions that the next step may have to revoke, grant or prepare. It can
+	// repeat them.
+	unsettled []Partition
 	// givenUp has the grants that the member never starts again.
 	givenUp  map[Partition]giveUp
 	upcoming upcoming
@@ -93,7 +84,7 @@ type Machine struct {
 	// isRevoking: the last response listed partitions whose revocation has to be confirmed.
 	isRevoking bool
 	// canState: the last response accepts statements about single partitions.
-	canState bool
+	canState, acceptsDifferences bool
 	// worksUntil is when a member that stops exits at the latest, or Never.
 	worksUntil time.Duration
 	// waitsUntil is how long a member that hands over waits for its successors, or Never.
@@ -108,14 +99,14 @@ func New(config Config, entropy func() Random) *Machine {
 		entropy:     entropy,
 		incarnation: entropy(),
 		assignment:  map[Partition]Grant{},
-		owned:       map[Partition]*owned{},
+		owned:       holdings{all: map[Partition]*holding{}},
 		givenUp:     map[Partition]giveUp{},
 		deadline:    Never,
 		intervalMs:  1_000,
 		worksUntil:  Never,
 		waitsUntil:  Never,
 	}
-	m.upcoming = upcoming{reports: map[Partition]*report{}, emit: m.emit}
+	m.upcoming = upcoming{emit: m.emit}
 	return m
 }
 
@@ -133,10 +124,13 @@ func (m *Machine) Seen() int64 { return m.seen }
 // GivenUp is the number of partitions that each heartbeat names as given up.
 func (m *Machine) GivenUp() int { return len(m.givenUp) }
 
+// Stopping is the number of partitions that the program has yet to stop.
+func (m *Machine) Stopping() int { return m.owned.stopping.Len() }
+
 // HasGrant reports whether the grant is in the newest assignment, or is still being stopped.
 func (m *Machine) HasGrant(g Grant) bool {
-	o := m.owned[g.Partition]
-	return m.assignment[g.Partition].Token == g.Token || (o != nil && o.Token == g.Token)
+	h := m.owned.all[g.Partition]
+	return m.assignment[g.Partition].Token == g.Token || (h != nil && h.Token == g.Token)
 }
 
 // HurryHeartbeat makes a heartbeat due now, unless the member is backing off.
@@ -167,10 +161,8 @@ func (m *Machine) NoteJumps(total, now time.Duration) {
 		return
 	}
 	m.jumps = total
-	for _, o := range m.owned {
-		if o.cap != Never {
-			o.cap -= jump
-		}
+	for p, at := range m.owned.caps.All() {
+		m.owned.caps.Set(p, at-jump)
 	}
 	if m.deadline != Never {
 		m.deadline -= jump
@@ -191,10 +183,8 @@ func (m *Machine) NextWakeup() time.Duration {
 	if m.inFlight == nil && m.shouldHeartbeat() {
 		next = min(next, m.due)
 	}
-	for _, o := range m.owned {
-		if o.use != lost {
-			next = min(next, o.cap)
-		}
+	for _, at := range m.owned.caps.All() {
+		next = min(next, at)
 	}
 	return next
 }
@@ -204,8 +194,8 @@ func (m *Machine) Tick(now time.Duration) {
 	if now >= m.deadline {
 		m.loseAll("lapsed", m.deadline, now, 0)
 	}
-	for _, p := range sorted(m.owned, func(o *owned) bool { return o.use != lost && now >= o.cap }) {
-		m.emit(Effect{Kind: Lose, Grants: m.mark(lost, p), Reason: "taken", At: m.owned[p].cap})
+	for _, p := range sorted(m.owned.caps.All(), func(at time.Duration) bool { return now >= at }) {
+		m.lose([]Partition{p}, "taken", m.owned.caps.Get(p))
 	}
 	m.continueHandOver(now)
 }

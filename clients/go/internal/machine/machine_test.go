@@ -167,7 +167,9 @@ func replay(t *testing.T, w walk) {
 }
 
 func TestStepsEqualThoseOfTheRustLibrary(t *testing.T) {
-	for _, name := range []string{"member", "member-partitions", "member-upcoming", "member-values", "member-errors"} {
+	for _, name := range []string{
+		"member", "member-partitions", "member-upcoming", "member-values", "member-errors", "member-differences",
+	} {
 		t.Run(name, func(t *testing.T) {
 			file, err := os.Open(fmt.Sprintf("../../../vectors/%s.jsonl.gz", name))
 			if err != nil {

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -51,7 +52,12 @@ func (m *Machine) accepted(t *ticket, r *Response, now time.Duration) {
 	// The lease counts from the time at which the heartbeat was sent, and so do jumps.
 	deadline := t.sentAt - (m.jumps - t.jumps) + millis(r.LeaseMs)
 	isNewer := r.AssignmentRevision > m.seen
-	if now >= deadline || (isNewer && r.Assignment == nil) {
+	if now >= deadline {
+		m.scheduleRetry(now, 0)
+		return
+	}
+	if isNewer && r.Assignment == nil && !(t.differences && m.addsUp(r)) {
+		m.doubtsAssignment = true
 		m.scheduleRetry(now, 0)
 		return
 	}
@@ -107,20 +113,20 @@ func (m *Machine) noteAcceptedFields(t *ticket, r *Response) bool {
 		m.stopStatements()
 		return false
 	}
-	m.canState = true
+	m.canState, m.acceptsDifferences = true, slices.Contains(r.Accepts, "differences")
 	if m.phase == leaving {
 		// The member starts nothing any more, so it has applied every assignment.
 		m.seen = max(m.seen, r.AssignmentRevision)
 		m.applied = m.seen
 		m.hasSaidThatItLeaves = m.hasSaidThatItLeaves || t.leaves
 	}
-	awaited := flatten(r.PendingRevocation, r.Taken)
-	return slices.ContainsFunc(awaited, func(p Partition) bool { return m.owned[p] == nil })
+	return slices.ContainsFunc(r.withdrawn(), func(p Partition) bool { return !m.owned.has(p) })
 }
 
 // stopStatements is for a coordinator that does not accept them. What was given up is granted again.
 func (m *Machine) stopStatements() {
 	m.canState = false
+	m.unsettled = slices.AppendSeq(m.unsettled, maps.Keys(m.givenUp))
 	clear(m.givenUp)
 }
 

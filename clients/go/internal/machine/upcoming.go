@@ -3,6 +3,8 @@ package machine
 import (
 	"maps"
 	"time"
+
+	"baton/internal/compact"
 )
 
 // reportsMax limits the reports in one heartbeat. The server refuses more than 1,000, or a body
@@ -14,7 +16,7 @@ const reportsMax = 400
 type upcoming struct {
 	entries map[Partition]*entry
 	// reports has what the coordinator has not accepted yet.
-	reports map[Partition]*report
+	reports compact.Map[Partition, *report]
 	emit    func(Effect)
 }
 
@@ -41,31 +43,31 @@ func (m *Machine) Prepared(p Partition, id int64, failure *string, now time.Dura
 		short := shorten(*failure)
 		failure = &short
 	}
-	m.upcoming.reports[p] = &report{Partition: p, ID: id, Error: failure}
+	m.upcoming.reports.Set(p, &report{Partition: p, ID: id, Error: failure})
 	m.reportNews(now)
 }
 
 func (u *upcoming) sendReports(ticket int) []report {
-	all := sorted(u.reports, nil)
+	all := sorted(u.reports.All(), nil)
 	var sent []report
 	for _, p := range all[:min(len(all), reportsMax)] {
-		u.reports[p].sentIn = ticket
-		sent = append(sent, *u.reports[p])
+		u.reports.Get(p).sentIn = ticket
+		sent = append(sent, *u.reports.Get(p))
 	}
 	return sent
 }
 
 // noteAccepted forgets the reports of this heartbeat, and returns whether others are left.
 func (u *upcoming) noteAccepted(ticket int) bool {
-	maps.DeleteFunc(u.reports, func(_ Partition, r *report) bool { return r.sentIn == ticket })
-	return len(u.reports) > 0
+	u.reports.DeleteFunc(func(_ Partition, r *report) bool { return r.sentIn == ticket })
+	return u.reports.Len() > 0
 }
 
 // take follows the preparations that come with a newer assignment, before its grants are applied.
-func (u *upcoming) take(assignment, listed []listedTopic) {
+func (u *upcoming) take(granted, listed []listedTopic) {
 	old := u.takeStarted()
 	used, urgent := map[Partition]*entry{}, map[Partition]*entry{}
-	for _, t := range assignment {
+	for _, t := range granted {
 		for _, x := range t.Partitions {
 			if p := (Partition{t.Topic, x.Number}); old[p].isFor(t.TopicID, x.Key, x.Value) {
 				used[p] = old[p]
@@ -87,7 +89,7 @@ func (u *upcoming) take(assignment, listed []listedTopic) {
 			}
 		}
 	}
-	maps.DeleteFunc(u.reports, func(p Partition, _ *report) bool {
+	u.reports.DeleteFunc(func(p Partition, _ *report) bool {
 		return u.entries[p] == nil || !u.entries[p].hasStarted
 	})
 	u.announce(Discard, old)
@@ -95,11 +97,11 @@ func (u *upcoming) take(assignment, listed []listedTopic) {
 	u.announce(Prepare, urgent)
 }
 
-// start begins the preparations of partitions that the member does not have.
-func (u *upcoming) start(has func(Partition) bool) {
+// start begins the preparations of these partitions, if they have any.
+func (u *upcoming) start(partitions []Partition) {
 	started := map[Partition]*entry{}
-	for p, e := range u.entries {
-		if !e.hasStarted && !has(p) {
+	for _, p := range partitions {
+		if e := u.entries[p]; e != nil && !e.hasStarted {
 			e.hasStarted = true
 			started[p] = e
 		}
@@ -109,7 +111,7 @@ func (u *upcoming) start(has func(Partition) bool) {
 
 // discard ends all preparations. A join does the same at the coordinator.
 func (u *upcoming) discard() {
-	clear(u.reports)
+	u.reports.Clear()
 	u.announce(Discard, u.takeStarted())
 }
 
@@ -123,7 +125,7 @@ func (u *upcoming) takeStarted() map[Partition]*entry {
 
 func (u *upcoming) announce(kind Kind, entries map[Partition]*entry) {
 	var all []Preparation
-	for _, p := range sorted(entries, nil) {
+	for _, p := range sorted(maps.All(entries), nil) {
 		all = append(all, entries[p].Preparation)
 	}
 	if len(all) > 0 {

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 )
 
@@ -22,8 +23,8 @@ func (p Partition) Compare(other Partition) int {
 	return cmp.Or(cmp.Compare(p.Topic, other.Topic), cmp.Compare(p.Number, other.Number))
 }
 
-// sorted returns the partitions of a map whose values satisfy keep, in order.
-func sorted[V any](all map[Partition]V, keep func(V) bool) []Partition {
+// sorted returns the partitions whose values satisfy keep, in order.
+func sorted[V any](all iter.Seq2[Partition, V], keep func(V) bool) []Partition {
 	var found []Partition
 	for p, value := range all {
 		if keep == nil || keep(value) {
@@ -67,6 +68,7 @@ type Request struct {
 
 	// The following fields are optional, and are left out unless they are set.
 	ObeysTaken  bool     `json:"obeys_taken,omitempty"`
+	Differences bool     `json:"differences,omitempty"`
 	HandingOver bool     `json:"handing_over,omitempty"`
 	LeavingMs   *int64   `json:"leaving_ms,omitempty"`
 	GiveUp      []giveUp `json:"give_up,omitempty"`
@@ -111,8 +113,12 @@ type Response struct {
 	HeartbeatIntervalMs int64 `json:"heartbeat_interval_ms"`
 	LeaseMs             int64 `json:"lease_ms"`
 	AssignmentRevision  int64 `json:"assignment_revision"`
-	// Assignment is nil if the member already has this revision.
-	Assignment        []listedTopic     `json:"assignment"`
+	// Assignment is nil if the member already has this revision, or if the response is a difference.
+	Assignment []listedTopic `json:"assignment"`
+	// A difference has the grants since the request's revision, and the size of the new assignment.
+	// That is the old one without PendingRevocation and Taken, and with Granted.
+	Granted           []listedTopic     `json:"granted"`
+	AssignmentCount   *int              `json:"assignment_count"`
 	Upcoming          []listedTopic     `json:"upcoming"`
 	PendingRevocation []TopicPartitions `json:"pending_revocation"`
 	Taken             []TopicPartitions `json:"taken"`
@@ -122,6 +128,41 @@ type Response struct {
 		Code   string `json:"code"`
 		Detail string `json:"detail"`
 	} `json:"notices"`
+}
+
+// grantedTopics returns the whole assignment, or the new grants.
+func (r *Response) grantedTopics() []listedTopic {
+	if r.Assignment != nil {
+		return r.Assignment
+	}
+	return r.Granted
+}
+
+func (r *Response) grants() iter.Seq[Grant] {
+	return func(yield func(Grant) bool) {
+		for _, t := range r.grantedTopics() {
+			for _, x := range t.Partitions {
+				if !yield(Grant{Partition{t.Topic, x.Number}, x.Token, x.Key, x.Value}) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// withdrawn returns the partitions that the response revokes or takes.
+func (r *Response) withdrawn() []Partition { return flatten(r.PendingRevocation, r.Taken) }
+
+// named returns the partitions that the response grants or withdraws.
+func (r *Response) named() map[Partition]bool {
+	named := map[Partition]bool{}
+	for g := range r.grants() {
+		named[g.Partition] = true
+	}
+	for _, p := range r.withdrawn() {
+		named[p] = true
+	}
+	return named
 }
 
 // A listedTopic has assigned partitions with a token, or upcoming ones with an id.
