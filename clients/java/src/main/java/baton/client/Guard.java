@@ -43,6 +43,8 @@ public final class Guard {
   volatile long end = Machine.NEVER;
   /** Final, even if a late renewal extends the lease: the handler may have quit. */
   volatile boolean hasExpired;
+  /** Runs after {@link #hasExpired} is set, perhaps in several threads. It must not block. */
+  volatile Runnable onExpiry = () -> {};
   volatile long progressed = Clock.now();
   /** The handler asks this guard whether to continue, so it may stop without an interrupt. */
   volatile boolean isConsulted;
@@ -111,8 +113,9 @@ public final class Guard {
 
   private Duration validity() {
     long left = nanosLeft();
-    if (left == 0) {
+    if (left == 0 && !hasExpired) {
       hasExpired = true;
+      onExpiry.run();
     }
     return hasExpired ? Duration.ZERO : Duration.ofNanos(left);
   }

@@ -9,10 +9,12 @@ import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
-import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Queue;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
 /** Starts and stops the work of each grant, and tells the machine. It belongs to the loop. */
@@ -41,10 +43,15 @@ final class Handlers {
 
   /** The newest work of each partition, by {@link Place#id}. Any thread may read it. */
   final Map<Object, Work> all = new ConcurrentHashMap<>();
+  /**
+   * The work that can turn out to be stuck: it has begun, failed or seen its guard expire. A
+   * healthy handler drops out, unless there is a progress timeout.
+   */
+  final Set<Work> watched = new LinkedHashSet<>();
 
   private final Lease lease;
   /** Kept for partitions that were given up, since they may come back at once. */
-  private final Map<Object, Backoff> backoffs = new HashMap<>();
+  private final Map<Object, Backoff> backoffs = new LinkedHashMap<>();
   private final List<Work> finished = new ArrayList<>();
   private final Queue<Work> givingUp = new ArrayDeque<>();
 
@@ -214,30 +221,39 @@ final class Handlers {
     if (!givingUp.isEmpty()) {
       lease.scheduleReport();
     }
-    Duration limit = lease.options.progressTimeout;
-    for (Work w : all.values()) {
-      if (w.isStopped && !w.isAskedToReturn && w.guard.hasExpired) {
+    watched.removeIf(w -> all.get(w.guard.place.id()) != w || !inspect(w, now));
+  }
+
+  /** Returns whether the work needs further watching. */
+  private boolean inspect(Work w, long now) {
+    if (w.isStopped) {
+      if (!w.isAskedToReturn && w.guard.hasExpired) {
         // An expired guard does not wait for requests, even if the lease was renewed later.
         askToReturn(List.of(w));
       }
-      if (w.isStopped || w.isGivingUp || w.guard.nanosLeft() == 0) {
-        continue;
-      }
-      long idle = now - w.guard.progressed;
-      Phase phase = w.phase.get();
-      if (w.guard.hasExpired) {
-        w.guard.stop();
-        giveUpIdle(w, "the lease was renewed too late");
-      } else if (w.isBlocked() && idle > LOST_HANDLER_TIMEOUT) {
-        giveUpIdle(w, "a request or the handler from a previous grant has not returned");
-      } else if (phase == Phase.RUNNING && w.hasState && limit != null && idle > limit.toNanos()) {
-        giveUpIdle(w, "no progress for " + limit.toMillis() + " ms");
-      } else if (phase == Phase.RUNNING && !w.hasState && idle > LOADING_WARNING) {
-        // So the warning is repeated only after the same time.
-        w.guard.progressed = now;
-        lease.log.about(places(List.of(w)), Level.WARNING, "stalled, prepare has not returned");
-      }
+      return false;
     }
+    if (w.isGivingUp || w.guard.nanosLeft() == 0) {
+      return true;
+    }
+    Duration limit = lease.options.progressTimeout;
+    long idle = now - w.guard.progressed;
+    Phase phase = w.phase.get();
+    if (w.guard.hasExpired) {
+      w.guard.stop();
+      giveUpIdle(w, "the lease was renewed too late");
+      return true;
+    }
+    if (w.isBlocked() && idle > LOST_HANDLER_TIMEOUT) {
+      giveUpIdle(w, "a request or the handler from a previous grant has not returned");
+    } else if (phase == Phase.RUNNING && w.hasState && limit != null && idle > limit.toNanos()) {
+      giveUpIdle(w, "no progress for " + limit.toMillis() + " ms");
+    } else if (phase == Phase.RUNNING && !w.hasState && idle > LOADING_WARNING) {
+      // So the warning is repeated only after the same time.
+      w.guard.progressed = now;
+      lease.log.about(places(List.of(w)), Level.WARNING, "stalled, prepare has not returned");
+    }
+    return phase == Phase.WAITING || (phase == Phase.RUNNING && (!w.hasState || limit != null));
   }
 
   boolean hasRequests() {
@@ -263,6 +279,8 @@ final class Handlers {
     Work w = new Work(lease, grant, guard, backoffs.remove(place.id()), early);
     boolean isCold = lease.program.prepares() && (early == null || early.state == null);
     w.hasStalled = lease.stalls.noteGrant(grant, isCold);
+    guard.onExpiry = lease.watched(() -> lease.post(() -> watched.add(w)));
+    watched.add(w);
     w.startAfter(all.put(place.id(), w));
   }
 

@@ -35,7 +35,10 @@ final class Lease implements Guard.Owner {
   /** Bounds how late the loop notices a jump of the wall clock or a suspension. */
   private static final long TICK_INTERVAL = 250_000_000;
   private static final long WATCH_INTERVAL = 500_000_000;
-  /** A report causes a heartbeat that lists all partitions, so it waits in proportion to them. */
+  /**
+   * A report causes a heartbeat, which lists all stopping and stalled partitions, and whose
+   * response can list all upcoming ones. So it waits in proportion to their number.
+   */
   static final long REPORT_DELAY_PER_PARTITION = 25_000;
 
   /** Cold starts are not limited by the prepare concurrency, but platform threads are scarce. */
@@ -176,9 +179,15 @@ final class Lease implements Guard.Owner {
     timers.add(new Timer(Clock.now() + delay, task));
   }
 
+  void runPosted() {
+    List<Runnable> tasks = new ArrayList<>();
+    posted.drainTo(tasks);
+    tasks.forEach(Runnable::run);
+  }
+
   void scheduleReport() {
-    long delay = (handlers.all.size() + preparations.size()) * REPORT_DELAY_PER_PARTITION;
-    reportAt = min(reportAt, Clock.now() + delay);
+    long listed = machine.stopping() + stalls.size() + preparations.size();
+    reportAt = min(reportAt, Clock.now() + listed * REPORT_DELAY_PER_PARTITION);
   }
 
   void scheduleStep() {
@@ -259,9 +268,7 @@ final class Lease implements Guard.Owner {
 
   /** Does what is due, and returns whether the member is ready to leave. */
   private boolean turn() {
-    List<Runnable> tasks = new ArrayList<>();
-    posted.drainTo(tasks);
-    tasks.forEach(Runnable::run);
+    runPosted();
     noteJumps();
     long now = Clock.now();
     while (!timers.isEmpty() && timers.peek().at <= now) {

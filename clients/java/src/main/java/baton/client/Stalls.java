@@ -9,7 +9,6 @@ import baton.client.internal.Json;
 import baton.client.internal.Machine;
 import java.util.ArrayList;
 import java.util.Comparator;
-import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -59,9 +58,13 @@ final class Stalls {
   long due = Machine.NEVER;
 
   private final Map<Object, Stall> current = new LinkedHashMap<>();
-  private final Map<Object, Stall> former = new HashMap<>();
+  private final Map<Object, Stall> former = new LinkedHashMap<>();
   private long nextHurry;
   private long nextSweep;
+
+  int size() {
+    return current.size();
+  }
 
   /** Returns whether the partition is stalled from the start. */
   boolean noteGrant(Grant grant, boolean isCold) {

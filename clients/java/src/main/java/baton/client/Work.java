@@ -249,7 +249,10 @@ final class Work {
     long ran = runningTime();
     calledAt = 0;
     hasStalled = true;
-    lease.post(() -> lease.stalls.noteFailure(grant, text, ran));
+    lease.post(() -> {
+      lease.stalls.noteFailure(grant, text, ran);
+      lease.handlers.watched.add(this);
+    });
   }
 
   /** Whether an error only says that the partition is no longer to be used. */

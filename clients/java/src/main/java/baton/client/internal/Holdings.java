@@ -3,6 +3,8 @@ package baton.client.internal;
 import baton.client.internal.Effect.Grant;
 import baton.client.internal.Effect.Kind;
 import java.util.ArrayList;
+import java.util.Collection;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -11,7 +13,10 @@ import java.util.TreeSet;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
 
-/** The part of the {@link Machine} that knows what is assigned, used and given up. */
+/**
+ * The part of the {@link Machine} that knows what is assigned, used and given up. A step visits
+ * only the partitions that a response or a callback names, however many others the member has.
+ */
 final class Holdings {
   private static final int REASON_MAX = 200;
 
@@ -20,8 +25,6 @@ final class Holdings {
   private static final class Owned {
     final Grant grant;
     Use use = Use.ACTIVE;
-    /** Ends the use even if the lease is renewed. */
-    long cap = Machine.NEVER;
 
     Owned(Grant grant) {
       this.grant = grant;
@@ -29,11 +32,17 @@ final class Holdings {
   }
 
   /** A grant that the member never starts again. */
-  record GivenUp(long token, String reason) {}
+  private record GivenUp(long token, String reason) {}
 
-  final Map<Partition, GivenUp> givenUp = new TreeMap<>();
-  private final Map<Partition, Grant> assignment = new TreeMap<>();
-  private final Map<Partition, Owned> owned = new TreeMap<>();
+  private final Map<Partition, GivenUp> givenUp = new TreeMap<>();
+  private final Map<Partition, Grant> assignment = new HashMap<>();
+  private final Map<Partition, Owned> owned = new HashMap<>();
+  /** The owned partitions that are not active. */
+  private final Set<Partition> stopping = new TreeSet<>();
+  /** When the use of each taken partition ends despite renewals, unless it is already lost. */
+  private final Map<Partition, Long> caps = new TreeMap<>();
+  /** The partitions that the next step may have to revoke, grant or prepare. */
+  private final Set<Partition> unsettled = new TreeSet<>();
   private final Consumer<Effect> emit;
 
   Holdings(Consumer<Effect> emit) {
@@ -48,53 +57,52 @@ final class Holdings {
     return owned.containsKey(partition);
   }
 
-  boolean ownsOrIsAssigned(Partition partition) {
-    return owns(partition) || assignment.containsKey(partition);
-  }
-
   boolean hasGrant(Grant grant) {
     Owned o = owned.get(grant.partition());
     return grant.equals(assignment.get(grant.partition())) || (o != null && grant.equals(o.grant));
   }
 
   boolean hasActive() {
-    return owned.values().stream().anyMatch(o -> o.use == Use.ACTIVE);
+    return owned.size() > stopping.size();
   }
 
+  /** After a step: whether the member owns only what the newest assignment has. */
   boolean isSettled() {
-    return owned.values().stream().allMatch(o -> o.use == Use.ACTIVE && isAssigned(o));
+    return stopping.isEmpty();
+  }
+
+  int stoppingCount() {
+    return stopping.size();
+  }
+
+  int givenUpCount() {
+    return givenUp.size();
   }
 
   long nextCap() {
     long next = Machine.NEVER;
-    for (Owned o : owned.values()) {
-      next = o.use == Use.LOST ? next : Math.min(next, o.cap);
+    for (long at : caps.values()) {
+      next = Math.min(next, at);
     }
     return next;
   }
 
   void moveCapsEarlier(long jump) {
-    for (Owned o : owned.values()) {
-      o.cap = o.cap == Machine.NEVER ? o.cap : o.cap - jump;
-    }
+    caps.replaceAll((partition, at) -> at - jump);
   }
 
   void expireCaps(long now) {
-    for (Owned o : owned.values()) {
-      if (o.use != Use.LOST && now >= o.cap) {
-        o.use = Use.LOST;
-        emit.accept(Effect.of(Kind.LOSE, List.of(o.grant), o.cap, "taken"));
+    if (now >= nextCap()) {
+      for (Partition p : select(caps.keySet(), capped -> now >= caps.get(capped))) {
+        lose(List.of(p), "taken", caps.get(p));
       }
     }
   }
 
   void cap(Set<Partition> taken, long at) {
-    for (Partition partition : new TreeSet<>(taken)) {
-      Owned o = owned.get(partition);
-      if (o != null && o.cap == Machine.NEVER && o.use != Use.LOST) {
-        o.cap = at;
-        emit.accept(Effect.of(Kind.CAP, List.of(o.grant), at, null));
-      }
+    for (Partition p : select(taken, x -> isInUse(x) && !caps.containsKey(x))) {
+      caps.put(p, at);
+      emit.accept(Effect.of(Kind.CAP, List.of(owned.get(p).grant), at, null));
     }
   }
 
@@ -103,7 +111,8 @@ final class Holdings {
     List<Grant> stopped = new ArrayList<>();
     for (Grant grant : grants) {
       if (isIn(grant, wereLost ? Use.LOST : Use.REVOKING)) {
-        owned.remove(grant.partition());
+        remove(grant.partition());
+        unsettled.add(grant.partition());
         stopped.add(grant);
       }
     }
@@ -119,71 +128,109 @@ final class Holdings {
     }
     givenUp.put(grant.partition(), new GivenUp(grant.token(), reason));
     if (hasEnded) {
-      owned.remove(grant.partition());
+      remove(grant.partition());
+      emit.accept(Effect.of(Kind.STOP, List.of(grant)));
     } else {
-      owned.get(grant.partition()).use = Use.REVOKING;
+      revoke(List.of(grant.partition()));
     }
-    emit.accept(Effect.of(hasEnded ? Kind.STOP : Kind.REVOKE, List.of(grant)));
     return true;
   }
 
-  /** Loses what a newer assignment's response does not list, even while the member leaves. */
-  void loseUnlisted(Json response, long now) {
-    Set<Partition> listed = Partition.listed(response, "taken", "pending_revocation");
-    for (Json topic : response.list("assignment")) {
-      topic.list("partitions").forEach(entry -> listed.add(Partition.of(topic, entry)));
-    }
-    lose("taken", now, o -> !listed.contains(o.grant.partition()));
+  /** Lets the next step grant again what was given up. */
+  void forgetGivenUp() {
+    unsettled.addAll(givenUp.keySet());
+    givenUp.clear();
   }
 
-  /** Stores a newer assignment. */
-  void take(Json response, Values values) {
-    assignment.clear();
-    for (Json topic : response.list("assignment")) {
+  /** Whether a difference leads to an assignment of the size that the coordinator states. */
+  boolean addsUp(Json response) {
+    long count = assignment.size();
+    count -= Partition.named(response).stream().filter(assignment::containsKey).count();
+    for (Json topic : response.list("granted")) {
+      count += topic.list("partitions").size();
+    }
+    return response.has("granted") && response.has("assignment_count")
+        && response.number("assignment_count") == count;
+  }
+
+  /** Loses what is neither in a newer assignment nor revoked, even while the member leaves. */
+  void loseUnlisted(Json response, long now) {
+    Set<Partition> named = Partition.named(response);
+    // A difference does not repeat the partitions that stay.
+    Collection<Partition> doubtful = response.has("assignment")
+        ? owned.keySet()
+        : select(stopping, p -> !assignment.containsKey(p));
+    lose(select(doubtful, p -> !named.contains(p) && isInUse(p)), "taken", now);
+  }
+
+  /** Stores a newer assignment, which comes with new preparations for some partitions. */
+  void take(Json response, Values values, List<Partition> toPrepare) {
+    unsettled.addAll(toPrepare);
+    if (response.has("assignment")) {
+      unsettled.addAll(assignment.keySet());
+      assignment.clear();
+    }
+    for (Partition p : Partition.withdrawn(response)) {
+      assignment.remove(p);
+      unsettled.add(p);
+    }
+    for (Json topic : Partition.grantedTopics(response)) {
       for (Json entry : topic.list("partitions")) {
         Partition p = Partition.of(topic, entry);
         long token = entry.number("token");
-        assignment.put(p, new Grant(p, token, entry.text("key"), values.get(p, token)));
+        assignment.put(p, new Grant(p, token, entry.text("key"), values.ofGrant(p, token)));
+        unsettled.add(p);
       }
     }
     givenUp.entrySet().removeIf(e -> !isAssigned(e.getKey(), e.getValue().token));
   }
 
-  /** Revokes what is not in the newest assignment, and grants what is new in it. */
-  void apply() {
-    List<Grant> revoked = mark(Use.REVOKING, o -> o.use == Use.ACTIVE && !isAssigned(o));
-    if (!revoked.isEmpty()) {
-      emit.accept(Effect.of(Kind.REVOKE, revoked));
-    }
+  /**
+   * Revokes what is not in the newest assignment, and grants what is new in it. Returns the visited
+   * partitions that are neither owned nor assigned, and so can be prepared.
+   */
+  List<Partition> apply() {
+    List<Partition> unwanted = new ArrayList<>();
+    List<Partition> absent = new ArrayList<>();
     List<Grant> added = new ArrayList<>();
-    for (Grant grant : assignment.values()) {
-      GivenUp former = givenUp.get(grant.partition());
-      if (!owns(grant.partition()) && (former == null || former.token != grant.token())) {
-        owned.put(grant.partition(), new Owned(grant));
-        added.add(grant);
+    for (Partition p : unsettled) {
+      Owned o = owned.get(p);
+      Grant wanted = assignment.get(p);
+      if (o != null) {
+        if (o.use == Use.ACTIVE && !isAssigned(p, o.grant.token())) {
+          unwanted.add(p);
+        }
+      } else if (wanted == null) {
+        absent.add(p);
+      } else if (!hasGivenUp(wanted)) {
+        owned.put(p, new Owned(wanted));
+        added.add(wanted);
       }
     }
+    unsettled.clear();
+    revoke(unwanted);
     if (!added.isEmpty()) {
       emit.accept(Effect.of(Kind.GRANT, added));
     }
+    return absent;
   }
 
   void revokeAll() {
     assignment.clear();
     givenUp.clear();
-    apply();
+    revoke(select(owned.keySet(), p -> !stopping.contains(p)));
   }
 
   void loseAll(String reason, long at) {
     assignment.clear();
     givenUp.clear();
-    lose(reason, at, o -> true);
+    lose(select(owned.keySet(), this::isInUse), reason, at);
   }
 
   /** The field {@code owned} of a heartbeat. */
-  List<Map<String, Object>> byTopic() {
+  List<Map<String, Object>> listStopping() {
     Map<String, List<Integer>> topics = new TreeMap<>();
-    for (Partition p : owned.keySet()) {
+    for (Partition p : stopping) {
       topics.computeIfAbsent(p.topic(), topic -> new ArrayList<>()).add(p.number());
     }
     return topics.entrySet().stream()
@@ -191,22 +238,45 @@ final class Holdings {
         .toList();
   }
 
-  private void lose(String reason, long at, Predicate<Owned> condition) {
-    List<Grant> lost = mark(Use.LOST, condition.and(o -> o.use != Use.LOST));
-    if (!lost.isEmpty()) {
-      emit.accept(Effect.of(Kind.LOSE, lost, at, reason));
+  /** The partitions that satisfy the condition, in order. */
+  private static List<Partition> select(Collection<Partition> all, Predicate<Partition> condition) {
+    return all.stream().filter(condition).sorted().toList();
+  }
+
+  private void revoke(List<Partition> partitions) {
+    if (!partitions.isEmpty()) {
+      emit.accept(Effect.of(Kind.REVOKE, stop(partitions, Use.REVOKING)));
     }
   }
 
-  private List<Grant> mark(Use use, Predicate<Owned> condition) {
+  private void lose(List<Partition> partitions, String reason, long at) {
+    if (!partitions.isEmpty()) {
+      partitions.forEach(caps::remove);
+      emit.accept(Effect.of(Kind.LOSE, stop(partitions, Use.LOST), at, reason));
+    }
+  }
+
+  /** Marks owned partitions as revoking or lost, and returns their grants. */
+  private List<Grant> stop(List<Partition> partitions, Use use) {
     List<Grant> grants = new ArrayList<>();
-    for (Owned o : owned.values()) {
-      if (condition.test(o)) {
-        o.use = use;
-        grants.add(o.grant);
-      }
+    for (Partition p : partitions) {
+      Owned o = owned.get(p);
+      o.use = use;
+      stopping.add(p);
+      grants.add(o.grant);
     }
     return grants;
+  }
+
+  private void remove(Partition partition) {
+    owned.remove(partition);
+    stopping.remove(partition);
+    caps.remove(partition);
+  }
+
+  private boolean isInUse(Partition partition) {
+    Owned o = owned.get(partition);
+    return o != null && o.use != Use.LOST;
   }
 
   private boolean isIn(Grant grant, Use use) {
@@ -214,8 +284,9 @@ final class Holdings {
     return o != null && o.grant.token() == grant.token() && o.use == use;
   }
 
-  private boolean isAssigned(Owned o) {
-    return isAssigned(o.grant.partition(), o.grant.token());
+  private boolean hasGivenUp(Grant grant) {
+    GivenUp former = givenUp.get(grant.partition());
+    return former != null && former.token == grant.token();
   }
 
   private boolean isAssigned(Partition partition, long token) {

@@ -42,7 +42,7 @@ public final class Machine {
   public record Heartbeat(long ticket, long timeoutMs, boolean hedged, Map<String, Object> body) {}
 
   private record Ticket(long number, long sentAt, long jumps, long waitMs, long news,
-      boolean hedged, boolean states, boolean leaves) {}
+      boolean hedged, boolean states, boolean leaves, boolean differences) {}
 
   private enum Phase { JOINING, JOINED, LOSING, LEAVING }
 
@@ -66,7 +66,9 @@ public final class Machine {
   private long lastTicket, due, failures, failedPolls;
   /** Counts what the coordinator has to know: applied assignments and stopped partitions. */
   private long news;
-  private boolean unconfirmed, isRevoking, canState, hasSaidThatItLeaves;
+  private boolean unconfirmed, isRevoking, canState, acceptsDifferences, hasSaidThatItLeaves;
+  /** A response did not fit the assignment, so the member asks for the whole one. */
+  private boolean doubtsAssignment;
   /** When a member that stops exits at the latest, and how long it waits for its successors. */
   private long worksUntil = NEVER, waitsUntil = NEVER, handsOverUntil;
 
@@ -96,7 +98,12 @@ public final class Machine {
   }
 
   public int givenUp() {
-    return holdings.givenUp.size();
+    return holdings.givenUpCount();
+  }
+
+  /** The number of partitions that the program has yet to stop. */
+  public int stopping() {
+    return holdings.stoppingCount();
   }
 
   /**
@@ -159,7 +166,10 @@ public final class Machine {
     boolean leaves = states && phase == Phase.LEAVING && worksUntil != NEVER;
     boolean atRisk = deadline != NEVER && (failures > 0 || leaseLeftMs(now) < leaseMs / 2);
     boolean hedged = waitMs == 0 && atRisk && strain.mayHedge();
-    inFlight = new Ticket(++lastTicket, now, jumps, waitMs, news, hedged, states, leaves);
+    boolean differences =
+        states && acceptsDifferences && phase == Phase.JOINED && !doubtsAssignment;
+    inFlight =
+        new Ticket(++lastTicket, now, jumps, waitMs, news, hedged, states, leaves, differences);
     long timeout = usualTimeoutMs() * strain.factor();
     return new Heartbeat(lastTicket, timeout, hedged, request(inFlight, timeout));
   }
@@ -176,9 +186,9 @@ public final class Machine {
     if (!reports.isEmpty()) {
       body.put("prepared", reports);
     }
-    // An idle member's heartbeat has the same size however many partitions it owns.
     if (t.waitMs == 0 || isRevoking || givenUp() > 0) {
-      body.put("owned", holdings.byTopic());
+      // No revocation up to this revision concerns an active partition.
+      body.put("owned", holdings.listStopping());
     }
     if (epoch == 0) {
       body.putAll(config.join);
@@ -186,6 +196,7 @@ public final class Machine {
     if (t.states) {
       body.putAll(Json.object(
           "obeys_taken", true,
+          "differences", t.differences ? true : null,
           "handing_over", waitsUntil != NEVER ? true : null,
           "give_up", givenUp() == 0 ? null : holdings.listGivenUp(),
           "leaving_ms", t.leaves ? max(worksUntil - t.sentAt, 0) / MS : null));
@@ -228,7 +239,12 @@ public final class Machine {
     long renewed = t.sentAt - (jumps - t.jumps) + r.number("lease_ms") * MS;
     long revision = r.number("assignment_revision");
     boolean isNewer = revision > seen;
-    if (now >= renewed || (isNewer && !r.has("assignment"))) {
+    if (now >= renewed) {
+      scheduleRetry(now, 0);
+      return;
+    }
+    if (isNewer && !r.has("assignment") && !(t.differences && holdings.addsUp(r))) {
+      doubtsAssignment = true;
       scheduleRetry(now, 0);
       return;
     }
@@ -262,11 +278,7 @@ public final class Machine {
     }
     if (phase == Phase.JOINED) {
       if (isNewer) {
-        seen = revision;
-        values.take(r);
-        List<Json> listed = waitsUntil == NEVER ? r.list("upcoming") : List.of();
-        upcomings.take(r.list("assignment"), listed, values);
-        holdings.take(r, values);
+        takeAssignment(r);
       }
       applyAssignment(now);
     }
@@ -279,6 +291,14 @@ public final class Machine {
     }
   }
 
+  private void takeAssignment(Json r) {
+    seen = r.number("assignment_revision");
+    doubtsAssignment &= !r.has("assignment");
+    values.take(r);
+    List<Json> listed = waitsUntil == NEVER ? r.list("upcoming") : List.of();
+    holdings.take(r, values, upcomings.take(Partition.grantedTopics(r), listed, values));
+  }
+
   /** Returns whether the coordinator waits for a partition that the member no longer uses. */
   private boolean noteAcceptedFields(Ticket t, Json r) {
     if (!r.texts("accepts").containsAll(STATEMENTS)) {
@@ -286,18 +306,19 @@ public final class Machine {
       return false;
     }
     canState = true;
+    acceptsDifferences = r.texts("accepts").contains("differences");
     if (phase == Phase.LEAVING) {
       // The member starts nothing any more, so it has applied every assignment.
       seen = max(seen, r.number("assignment_revision"));
       applied = seen;
       hasSaidThatItLeaves |= t.leaves;
     }
-    return !Partition.listed(r, "pending_revocation", "taken").stream().allMatch(holdings::owns);
+    return !Partition.withdrawn(r).stream().allMatch(holdings::owns);
   }
 
   private void stopStatements() {
     canState = false;
-    holdings.givenUp.clear();
+    holdings.forgetGivenUp();
   }
 
   private void refused(Ticket t, Json problem, long now) {
@@ -471,20 +492,17 @@ public final class Machine {
   }
 
   private void applyAssignment(long now) {
-    holdings.apply();
-    upcomings.start(holdings::ownsOrIsAssigned);
+    upcomings.start(holdings.apply());
     // An assignment is applied when all revocations and losses are complete, or at once if the
     // coordinator learns of each of them alone.
-    if (applied != seen && holdings.isSettled()) {
+    if (applied != seen && (holdings.isSettled() || canState)) {
       applied = seen;
       // A revocation is confirmed at once. Otherwise the next long poll names the revision.
-      if (isRevoking || inFlight != null) {
+      if (holdings.isSettled() && (isRevoking || inFlight != null)) {
         reportNews(now);
       } else {
         due = now;
       }
-    } else if (canState) {
-      applied = seen;
     }
   }
 
@@ -522,7 +540,7 @@ public final class Machine {
     // 90 % of the wait is enough: the server has another clock.
     boolean waited = t.waitMs >= LONG_POLL_MIN_MS && now >= t.sentAt + t.waitMs * MS / 10 * 9;
     return failedPolls < FAILED_POLLS_MAX && longPollMs() > 0 && applied == seen
-        && holdings.isSettled() && (t.waitMs == 0 || epochChanged || waited);
+        && (holdings.isSettled() || canState) && (t.waitMs == 0 || epochChanged || waited);
   }
 
   private void scheduleJoin(long now) {

@@ -26,6 +26,25 @@ public record Partition(String topic, int number) implements Comparable<Partitio
     return all;
   }
 
+  /** The partitions that a response revokes or takes. */
+  static Set<Partition> withdrawn(Json response) {
+    return listed(response, "pending_revocation", "taken");
+  }
+
+  /** The whole assignment of a response, or its new grants. */
+  static List<Json> grantedTopics(Json response) {
+    return response.list(response.has("assignment") ? "assignment" : "granted");
+  }
+
+  /** The partitions that a response grants or withdraws. */
+  static Set<Partition> named(Json response) {
+    Set<Partition> all = withdrawn(response);
+    for (Json topic : grantedTopics(response)) {
+      topic.list("partitions").forEach(entry -> all.add(of(topic, entry)));
+    }
+    return all;
+  }
+
   @Override
   public int compareTo(Partition other) {
     int order = topic.compareTo(other.topic);

@@ -3,12 +3,12 @@ package baton.client.internal;
 import baton.client.internal.Effect.Kind;
 import baton.client.internal.Effect.Preparation;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.TreeMap;
 import java.util.function.Consumer;
-import java.util.function.Predicate;
 
 /** The part of the {@link Machine} that follows the partitions to prepare, and reports on them. */
 final class Upcomings {
@@ -59,15 +59,18 @@ final class Upcomings {
     return !reports.isEmpty();
   }
 
-  /** Follows the preparations that come with a newer assignment, before its grants are applied. */
-  void take(List<Json> assignment, List<Json> listed, Values values) {
+  /**
+   * Follows the preparations that come with a newer assignment, before its grants are applied.
+   * Returns the partitions whose preparations have yet to start.
+   */
+  List<Partition> take(List<Json> granted, List<Json> listed, Values values) {
     Map<Partition, Entry> old = takeStarted();
     Map<Partition, Entry> used = new TreeMap<>();
     Map<Partition, Entry> urgent = new TreeMap<>();
-    for (Json topic : assignment) {
+    for (Json topic : granted) {
       for (Json x : topic.list("partitions")) {
         Partition p = Partition.of(topic, x);
-        if (isFor(old.get(p), topic, x, values.get(p, x.number("token")))) {
+        if (isFor(old.get(p), topic, x, values.ofGrant(p, x.number("token")))) {
           used.put(p, old.remove(p));
         }
       }
@@ -76,7 +79,7 @@ final class Upcomings {
       for (Json x : topic.list("partitions")) {
         Partition p = Partition.of(topic, x);
         long id = x.number("id");
-        String value = values.get(p, id);
+        String value = values.ofPreparation(p, id);
         var next = new Preparation(p, id, x.text("key"), value, x.is("standby"), x.text("from"));
         boolean isKept = isFor(old.get(p), topic, x, value) && old.get(p).preparation.id() == id;
         entries.put(p, new Entry(next, topic.text("topic_id"), isKept));
@@ -89,16 +92,18 @@ final class Upcomings {
     announce(Kind.DISCARD, old);
     announce(Kind.USE, used);
     announce(Kind.PREPARE, urgent);
+    return entries.keySet().stream().filter(p -> !hasStarted(p)).toList();
   }
 
-  /** Begins the preparations of partitions that the member does not have. */
-  void start(Predicate<Partition> has) {
+  /** Begins the preparations of these partitions, if they have any. */
+  void start(Collection<Partition> partitions) {
     Map<Partition, Entry> started = new TreeMap<>();
-    entries.forEach((p, e) -> {
-      if (!e.hasStarted && !has.test(p)) {
+    for (Partition p : partitions) {
+      Entry e = entries.get(p);
+      if (e != null && !e.hasStarted) {
         started.put(p, new Entry(e.preparation, e.topicId, true));
       }
-    });
+    }
     entries.putAll(started);
     announce(Kind.PREPARE, started);
   }

@@ -29,7 +29,8 @@ class MachineTest {
 
   @ParameterizedTest
   @ValueSource(strings = {
-      "member", "member-partitions", "member-upcoming", "member-values", "member-errors"})
+      "member", "member-partitions", "member-upcoming", "member-values", "member-errors",
+      "member-differences"})
   void stepsEqualThoseOfTheRustLibrary(String name) throws IOException {
     try (var in = new GZIPInputStream(new FileInputStream("../vectors/" + name + ".jsonl.gz"))) {
       List<String> walks = new String(in.readAllBytes(), UTF_8).lines().toList();
