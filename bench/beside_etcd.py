@@ -199,6 +199,12 @@ def read_version(binary: Path) -> str:
     return output.partition("\n")[0].replace(" Version:", "")
 
 
+def drop_etcd_settings() -> None:
+    # These variables override etcd's defaults. `Process` drops those of Baton.
+    for name in [name for name in os.environ if name.startswith("ETCD_")]:
+        del os.environ[name]
+
+
 def raise_file_limit() -> None:
     _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (open_files, open_files))
@@ -223,9 +229,7 @@ def main() -> None:
     if not (found := shutil.which("etcd")):
         parser.error("etcd was not found; install it and add its directory to PATH")
     baton, etcd = arguments.baton.resolve(), Path(found).absolute()
-    # These variables override etcd's defaults. `Process` drops those of Baton.
-    for name in [name for name in os.environ if name.startswith("ETCD_")]:
-        del os.environ[name]
+    drop_etcd_settings()
     raise_file_limit()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     versions, load = (read_version(baton), read_version(etcd)), os.getloadavg()[0]

@@ -1,4 +1,4 @@
-"""Clusters of Baton and of etcd behind one interface, for beside_etcd.py and compare.py."""
+"""Clusters of Baton and of etcd behind one interface, for the benchmarks in this folder."""
 
 import asyncio
 import random
@@ -219,7 +219,8 @@ class TlsBaton(Baton):
             for arguments in (["ca"], ["node", "127.0.0.1"]):
                 command = [str(self.binary), "certificate", *arguments]
                 subprocess.run(command, cwd=folder, check=True, capture_output=True)
-            self.tls = ssl.create_default_context(cafile=self._certificates / "ca.pem")
+            self.ca_file = self._certificates / "ca.pem"
+            self.tls = ssl.create_default_context(cafile=self.ca_file)
             with super().run_nodes():
                 yield
 

@@ -28,7 +28,7 @@ import beside_etcd  # noqa: E402
 from beside_etcd import STEP_LIMIT_SECONDS, print_row  # noqa: E402
 from beside_etcd_clusters import Baton, TlsBaton  # noqa: E402
 from beside_etcd_commits import Run, for_seconds, run_writers  # noqa: E402
-from compare_libraries import BUILDERS, GROUPS, KEYS, Program, run_turns  # noqa: E402
+from compare_libraries import BUILDERS, COMMITS, GROUPS, KEYS, Program, run_turns  # noqa: E402
 
 # What one round has measured in one cluster, by title.
 Figures = dict[str, float]
@@ -262,7 +262,7 @@ def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     failed = []
     try:
-        programs = {name: BUILDERS[name]() for name in names if name in BUILDERS}
+        programs = {name: BUILDERS[name](COMMITS) for name in names if name in BUILDERS}
         print(f"{os.cpu_count()} cores, load average {os.getloadavg()[0]:.1f} at the start\n")
         print_row("case", "figure", *map(beside_etcd.read_version, binaries), "ratio", "range")
         print_row(*["---"] * 6)

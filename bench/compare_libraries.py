@@ -4,6 +4,8 @@ Each library has a program in compare_workers/, which runs one member for each g
 handler prints `start`, and waits for the file `turns`. Each line of that file has the beginning and
 the end of a turn, as Unix times in ms. During a turn the handler commits without a pause. Then it
 prints `turn BEGINNING` and the latency of each commit in µs.
+
+key_changes.py builds its workers with the same functions.
 """
 
 import os
@@ -24,21 +26,22 @@ from beside_etcd_commits import RESPONSE_SECONDS, Run
 from processes import Process
 
 CLIENTS = ROOT / "clients"
-WORKERS = ROOT / "bench" / "compare_workers"
+# A worker's source files, without their suffixes.
+COMMITS = ROOT / "bench" / "compare_workers" / "commits"
 BUILT = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "compare"
 GROUPS = 8
 KEYS = 4
 # Between two turns, the last commits finish and the handlers print.
 GAP_MS = 50
 # Not a member of the workspace, so that Cargo builds only what the library needs.
-MANIFEST = f"""
+MANIFEST = """
 workspace = {{}}
-package = {{ name = "commits", edition = "2024" }}
-bin = [{{ name = "commits", path = "{WORKERS / "commits.rs"}" }}]
+package = {{ name = "worker", edition = "2024" }}
+bin = [{{ name = "{source.name}", path = "{source}.rs" }}]
 profile.release.opt-level = 2
 
 [dependencies]
-baton-client.path = "{CLIENTS / "rust"}"
+baton-client.path = "{library}"
 tokio = {{ version = "1", features = ["rt-multi-thread"] }}
 """
 
@@ -58,42 +61,44 @@ def build(folder: Path, *command: str | Path) -> None:
         raise RuntimeError(f"{command[0]} failed in {folder}")
 
 
-def build_go() -> Program:
-    build(WORKERS, "go", "build", "-buildvcs=false", "-o", BUILT / "go", "commits.go")
-    return Program([BUILT / "go"])
+def build_go(source: Path) -> Program:
+    binary = BUILT / f"{source.name}-go"
+    build(source.parent, "go", "build", "-buildvcs=false", "-o", binary, f"{source.name}.go")
+    return Program([binary])
 
 
-def build_python() -> Program:
+def build_python(source: Path) -> Program:
     environment: dict[str, str | Path] = {"PYTHONPATH": CLIENTS / "python" / "src"}
-    return Program([sys.executable, "-u", WORKERS / "commits.py"], environment)
+    return Program([sys.executable, "-u", f"{source}.py"], environment)
 
 
-def build_typescript() -> Program:
+def build_typescript(source: Path) -> Program:
     library = CLIENTS / "typescript"
     if not (library / "node_modules").exists():
         build(library, "npm", "ci", "--no-audit", "--no-fund")
     build(library, "npm", "run", "--silent", "build")
-    return Program(["node", WORKERS / "commits.mjs"], warm_up_ms=1_500)
+    return Program(["node", f"{source}.mjs"], warm_up_ms=1_500)
 
 
-def build_java() -> Program:
-    sources = CLIENTS.glob("java/src/main/java/baton/**/*.java")
-    build(WORKERS, "javac", "-encoding", "UTF-8", "-d", BUILT / "java", "Commits.java", *sources)
+def build_java(source: Path) -> Program:
+    name, classes = source.name.capitalize(), BUILT / "java"
+    library = CLIENTS.glob("java/src/main/java/baton/**/*.java")
+    build(source.parent, "javac", "-encoding", "UTF-8", "-d", classes, f"{name}.java", *library)
     # The optimizing compiler would compete with the nodes for longer than the case runs.
     java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
-    return Program([*java, "-cp", BUILT / "java", "Commits"], warm_up_ms=2_000)
+    return Program([*java, "-cp", classes, name], warm_up_ms=2_000)
 
 
-def build_rust() -> Program:
+def build_rust(source: Path) -> Program:
     project = BUILT / "rust"
     project.mkdir(parents=True, exist_ok=True)
-    (project / "Cargo.toml").write_text(MANIFEST)
+    (project / "Cargo.toml").write_text(MANIFEST.format(source=source, library=CLIENTS / "rust"))
     shutil.copy(ROOT / "Cargo.lock", project)
     build(project, "cargo", "build", "--quiet", "--release", "--target-dir", "target")
-    return Program([project / "target" / "release" / "commits"])
+    return Program([project / "target" / "release" / source.name])
 
 
-BUILDERS: dict[str, Callable[[], Program]] = {
+BUILDERS: dict[str, Callable[[Path], Program]] = {
     "go": build_go,
     "python": build_python,
     "typescript": build_typescript,
