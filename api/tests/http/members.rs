@@ -95,6 +95,26 @@ async fn statements_are_translated_in_both_directions() {
 }
 
 #[tokio::test]
+async fn differences_are_translated_in_both_directions() {
+    let view = HeartbeatView {
+        accepts_differences: true,
+        assignment: None,
+        granted: Some([(Partition::new("u", 0), FencingToken(7))].into()),
+        assignment_count: Some(3),
+        ..heartbeat_view()
+    };
+    let fake = Fake::default().respond(Ok(Response::Heartbeat(view)));
+    let at = start(&fake).await;
+    let mut body = heartbeat();
+    body["differences"] = json!(true);
+    let response = call(at, "POST", HEARTBEAT, &body.to_string()).await.json();
+    assert_eq!(response["granted"][0]["partitions"], json!([{"partition": 0, "token": 7}]));
+    let fields = ["assignment", "assignment_count", "accepts"].map(|field| &response[field]);
+    assert_eq!(json!(fields), json!([null, 3, ["differences"]]));
+    assert!(matches!(fake.last_request().0.command, Command::Heartbeat(h) if h.differences));
+}
+
+#[tokio::test]
 async fn leaves_and_removals_are_translated() {
     let fake = Fake::default()
         .respond(Ok(Response::Left))

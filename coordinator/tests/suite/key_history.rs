@@ -23,7 +23,7 @@ struct Day {
 impl Day {
     fn begin(prepare: impl Fn(&mut ShardHarness)) -> Day {
         let mut h = ShardHarness::new(&[]);
-        h.set_config(Setting::SessionTimeoutMs, Some(2 * STEP_MS));
+        h.set_config(Setting::SessionTimeout, Some(2 * STEP_MS));
         prepare(&mut h);
         let (h, members) = start(h, 6);
         Day { h, members: members.into(), changes: 0 }

@@ -247,7 +247,7 @@ fn one_more_key_in_a_large_group_writes_only_that_key() {
     h.settle(&mut [&mut a]);
     assert!(a.owned.len() == 6_000 && a.owned.contains(&partition(&h, "new")));
     let records = h.records(from).collect::<Vec<_>>();
-    assert!(records.iter().any(|r| matches!(r, Record::TargetChanged(_))));
+    assert!(!records.iter().any(|r| r.is_target()));
     assert!(FeatureLevel::NEWEST.encode_body(&records).len() < 2_000);
 }
 

@@ -90,7 +90,7 @@ fn a_release_wakes_the_member_that_waits_for_the_key() {
     h.renew(&mut b);
     let poll = h.start_long_poll(&b, 2_000);
     assert_eq!(h.renew(&mut a).pending_revocation.len(), 1);
-    assert_eq!((holder(&h, &key), h.response(poll)), (Some("b"), None), "a may still use it");
+    assert_eq!((h.response(poll), holder(&h, &key)), (None, Some("b")), "a may still use it");
     h.renew(&mut a);
     let Some(Ok(Response::Heartbeat(view))) = h.response(poll) else { panic!("b still waits") };
     assert!(view.assignment.unwrap().contains_key(&partition(&h, &key)));

@@ -79,7 +79,7 @@ fn new_and_restarted_keys_are_granted_while_another_key_is_still_stopping() {
         assert_eq!(names(&w, &a.member.owned), ["new"]);
         let view = a.finish_except(&mut w, &["slow"]);
         assert_eq!(names(&w, &a.member.owned), ["new", "quick"]);
-        assert_eq!(view.member_state, MemberState::UnrevokedPartitions);
+        assert_eq!((view.member_state, view.pending_revocation.len()), (MemberState::Stable, 1));
         let view = a.finish_except(&mut w, &[]);
         assert_eq!(names(&w, &a.member.owned), ["new", "quick", "slow"]);
         assert_eq!(view.member_state, MemberState::Stable);
@@ -123,7 +123,7 @@ fn a_stopping_key_takes_room_until_it_is_released_or_taken() {
         let (mut w, mut a) = start(&["acme", "bolt"], true, Some(2));
         send(&mut w, change(&["cato"], &["acme"])).unwrap();
         while w.now.mono_ms < 59_000 {
-            assert_eq!(a.renew(&mut w).member_state, MemberState::UnreleasedPartitions);
+            assert_eq!(a.renew(&mut w).pending_revocation.len(), 1);
             assert_eq!(names(&w, &a.member.owned), ["bolt"]);
         }
         w.advance(if is_taken { 5_000 } else { 0 });
@@ -193,7 +193,6 @@ fn a_key_that_returns_keeps_its_token_for_the_last_commit_and_restarts_after_its
         let view = a.renew(&mut w);
         assert!(w.group().targets(&a.member.id, &acme), "{name}");
         assert_eq!(view.pending_revocation, [acme.clone()].into(), "{name}");
-        assert_eq!(view.member_state, MemberState::UnrevokedPartitions, "{name}");
         assert_eq!(w.group().owners[&acme].token, old_token, "{name}");
         let accepted = Ok(Response::Committed(vec![(acme.clone(), Ok(()))]));
         assert_eq!(commit(&mut w, &a.member, "acme"), accepted, "{name}");

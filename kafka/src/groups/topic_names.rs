@@ -1,13 +1,13 @@
 //! The names of topics by their ids.
 
-use baton_coordinator::types::{ids::TopicName, shared_map::LargeMap, topics::Metadata};
+use baton_coordinator::types::{ids::TopicName, shared_map::SharedMap, topics::Metadata};
 use std::sync::{Arc, Mutex, PoisonError};
 
 #[derive(Clone, Default)]
 pub struct TopicNames {
     metadata: Arc<Metadata>,
     /// The name is part of the key, because two topics can have the same id.
-    names: LargeMap<(u128, TopicName), ()>,
+    names: SharedMap<(u128, TopicName), ()>,
 }
 
 impl TopicNames {
