@@ -9,7 +9,7 @@ use crate::{
     test::SERVER,
 };
 use anyhow::{Context, Result, bail};
-use baton_seeded_bugs::{BUGS, FoundBy};
+use baton_seeded_bugs::FoundBy;
 use serde_json::Value;
 use std::{
     collections::BTreeSet,
@@ -118,7 +118,7 @@ fn check_quarantine() -> Result<()> {
 
 /// Fails if the tests of the chosen packages do not detect their bugs.
 fn find_by_tests(is_chosen: impl Fn(&str) -> bool) -> Result<()> {
-    for bug in BUGS {
+    for bug in baton_seeded_bugs::all() {
         let FoundBy::Test { package, target } = bug.found_by else { continue };
         if !is_chosen(package) {
             continue;
@@ -149,7 +149,7 @@ fn find_by_stress() -> Result<()> {
     fs::copy(built("baton"), &server)?;
     fs::remove_file(built("baton"))?;
     cargo(SERVER)?;
-    let own = BUGS.iter().filter_map(|bug| match bug.found_by {
+    let own = baton_seeded_bugs::all().filter_map(|bug| match bug.found_by {
         FoundBy::Stress(invariant) => Some((bug.number, invariant)),
         _ => None,
     });
@@ -177,7 +177,7 @@ fn test_command(package: &str, target: &str) -> String {
 
 /// The commands that [`detect_quickly`] runs with ordinary tests.
 pub fn test_commands() -> impl Iterator<Item = String> {
-    BUGS.iter().filter_map(|bug| match bug.found_by {
+    baton_seeded_bugs::all().filter_map(|bug| match bug.found_by {
         FoundBy::Test { package, target } => Some(test_command(package, target)),
         _ => None,
     })

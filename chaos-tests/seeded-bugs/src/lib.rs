@@ -3,9 +3,8 @@
 //! Product code has no switches. The patches in `patches/` add them to a copy of the workspace,
 //! which `cargo xtask bugs` builds.
 
-mod list;
-
-pub use list::BUGS;
+mod elsewhere;
+mod in_core;
 
 use std::{cell::Cell, sync::LazyLock};
 
@@ -64,7 +63,12 @@ pub enum FoundBy {
     Test { package: &'static str, target: &'static str },
 }
 
+/// One bug for each rule that a test layer guards.
+pub fn all() -> impl Iterator<Item = &'static SeededBug> {
+    in_core::BUGS.iter().chain(elsewhere::BUGS)
+}
+
 /// The bug with this number.
 pub fn find(number: u8) -> Option<&'static SeededBug> {
-    BUGS.iter().find(|b| b.number == number)
+    all().find(|b| b.number == number)
 }

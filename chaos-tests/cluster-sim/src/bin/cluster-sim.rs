@@ -26,7 +26,7 @@ mod cli {
         required_events, run_plan, run_rewind, run_seed, run_seeds, soak,
     };
     use baton_core_sim::{timeline::About, totals::Totals};
-    use baton_seeded_bugs::{BUGS, FoundBy};
+    use baton_seeded_bugs::FoundBy;
     use std::{collections::BTreeMap, ops::Range, time::Instant};
 
     const USAGE: &str = "\
@@ -249,7 +249,7 @@ usage: cluster-sim COMMAND
     /// Runs seeds with each seeded bug until one breaks an invariant that is listed for the bug.
     fn bugs(seeds_max: u64, jobs: usize) -> Result<()> {
         let mut missed = Vec::new();
-        for bug in BUGS {
+        for bug in baton_seeded_bugs::all() {
             if bug.found_by == FoundBy::Rewinds {
                 match (0..seeds_max).find(|seed| run_rewind(*seed, bug.number).is_err()) {
                     Some(seed) => {

@@ -8,7 +8,7 @@ use baton_core_sim::{
     timeline::About,
     work,
 };
-use baton_seeded_bugs::{BUGS, FoundBy};
+use baton_seeded_bugs::FoundBy;
 use std::ops::Range;
 
 /// A run allocates many small objects.
@@ -107,7 +107,7 @@ fn replay(seed: u64, bug: u8, html: Option<String>) -> Result<()> {
 /// Looks for the bug with the number `only`, or for all bugs if that is 0.
 fn bugs(seeds_max: u64, only: u8) -> Result<()> {
     let mut missed = Vec::from_iter((only != 0).then_some(only));
-    for bug in BUGS.iter().filter(|bug| only == 0 || bug.number == only) {
+    for bug in baton_seeded_bugs::all().filter(|bug| only == 0 || bug.number == only) {
         let FoundBy::Core(invariants) = bug.found_by else { continue };
         missed.retain(|number| *number != bug.number);
         let broken = |seed| {
