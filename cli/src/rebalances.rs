@@ -148,6 +148,19 @@ fn starts_rebalance(r: &HistoryRecord) -> bool {
     !COURSE.contains(&r.kind.as_str()) && r.took_ms.is_none()
 }
 
+/// Adds the record's cause to the current rebalance, or starts one.
+fn add_cause(current: &mut Option<Rebalance>, r: &HistoryRecord) {
+    let current = current.get_or_insert_with(|| Rebalance {
+        at_ms: r.at_ms,
+        since_ms: r.at_ms,
+        took_ms: (r.kind == "rejoined").then_some(0),
+        is_of_keys: true,
+        ..Rebalance::default()
+    });
+    current.causes.push(cause(r));
+    current.is_of_keys &= r.kind == "keys";
+}
+
 /// The rebalances in these records, oldest first.
 pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
     let (mut all, mut current) = (Vec::new(), None::<Rebalance>);
@@ -168,16 +181,7 @@ pub fn of(records: &[HistoryRecord]) -> Vec<Rebalance> {
         // The summary may include the end of a rebalance that a key change has started.
         current.take_if(|c| r.kind == "keys_summary" && c.is_of_keys);
         if starts_rebalance(r) {
-            let new = || Rebalance {
-                at_ms: r.at_ms,
-                since_ms: r.at_ms,
-                took_ms: (r.kind == "rejoined").then_some(0),
-                is_of_keys: true,
-                ..Rebalance::default()
-            };
-            let c = current.get_or_insert_with(new);
-            c.causes.push(cause(r));
-            c.is_of_keys &= r.kind == "keys";
+            add_cause(&mut current, r);
         }
         if let Some(member) = r.removed_member() {
             owners.remove(member, last_sign_of_life(r));
@@ -342,6 +346,7 @@ mod tests {
                 took_ms: Some(40),
                 noun: Some("partition"),
                 is_outage: false,
+                is_of_keys: false,
             }
         );
         assert_eq!((found[1].at_ms, found[1].took_ms), (9_000, None));

@@ -270,6 +270,7 @@ export type HeartbeatRequest = {
   assignment_revision?: number;
   assignor?: string;
   capacity?: number;
+  differences?: boolean;
   give_up?: Array<GiveUp>;
   handing_over?: boolean;
   incarnation: string;
@@ -298,7 +299,9 @@ export type HeartbeatRequest = {
 export type HeartbeatResponse = {
   accepts?: Array<string>;
   assignment: Array<AssignedTopic> | null;
+  assignment_count?: number;
   assignment_revision: number;
+  granted?: Array<AssignedTopic>;
   group_epoch: number;
   heartbeat_interval_ms: number;
   lease_ms: number;

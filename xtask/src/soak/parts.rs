@@ -276,6 +276,14 @@ const NEMESIS: &[Check] = &[
         short: Some("nemesis --kills 1 --turns 12 --old $LAST_RELEASE"),
     },
     Check {
+        name: "upgrade-keys",
+        what: "an upgrade, its rollback and its end lose no lease while keys keep changing",
+        phase: Phase::Wait,
+        needs: &[Server, Python, LastRelease],
+        full: "python chaos-tests/soak/upgrade_keys.py",
+        short: None,
+    },
+    Check {
         name: "old-peer",
         what: "nodes exit beside a release that is too old",
         phase: Phase::Wait,
