@@ -105,7 +105,7 @@ fn heartbeat(m: &mut MemberStateMachine, ms: u64) -> OutgoingHeartbeat {
     })
 }
 fn owned(b: &OutgoingHeartbeat) -> Vec<i32> {
-    b.body.owned.iter().flatten().flat_map(|o| o.partitions.clone()).collect()
+    b.body.owned.as_ref().expect("a report").iter().flat_map(|o| o.partitions.clone()).collect()
 }
 /// A member that joined at 0 with partitions 0 and 1 at revision 10, and confirmed them at 20. Its
 /// deadline is 1,020.
@@ -147,7 +147,7 @@ fn an_old_assignment_revision_only_renews_the_lease() {
         assert_eq!(e, vec![Effect::Lease { deadline: (at + 1_000) * MS }]);
     }
     let b = heartbeat(&mut m, 600);
-    assert_eq!((b.body.assignment_revision, owned(&b)), (Some(10), vec![0, 1]));
+    assert_eq!((b.body.assignment_revision, owned(&b)), (Some(10), vec![]));
 }
 
 #[test]
@@ -174,18 +174,18 @@ fn a_revocation_is_confirmed_as_soon_as_the_callback_returns() {
     let b = heartbeat(&mut m, 200);
     let e = accept(&mut m, b.ticket, ok(2, 11, &[(1, 6)], &[0]), 210);
     assert_eq!(e, vec![Effect::Lease { deadline: 1_200 * MS }, Effect::Revoke(vec![(p(0), 5)])]);
-    // During the callback heartbeats renew the lease and list both partitions at the old revision.
+    // During the callback heartbeats renew the lease and list the partition at the old revision.
     let b = heartbeat(&mut m, 320);
-    assert_eq!((b.body.assignment_revision, owned(&b)), (Some(10), vec![0, 1]));
+    assert_eq!((b.body.assignment_revision, owned(&b)), (Some(10), vec![0]));
     accept(&mut m, b.ticket, ok(2, 11, &[(1, 6)], &[0]), 330);
     m.callback_finished(Callback::Revoke, &[(p(0), 5)], 340 * MS);
     assert_eq!(effects(&mut m), vec![Effect::Stop(vec![(p(0), 5)])]);
     let b = heartbeat(&mut m, 340);
-    assert_eq!((b.body.assignment_revision, owned(&b)), (Some(11), vec![1]));
+    assert_eq!((b.body.assignment_revision, owned(&b)), (Some(11), vec![]));
     // The confirmation is repeated until it is answered.
     m.handle_response(b.ticket, HeartbeatOutcome::NoAnswer, 400 * MS);
     let b = heartbeat(&mut m, 600);
-    assert_eq!((b.body.assignment_revision, owned(&b)), (Some(11), vec![1]));
+    assert_eq!((b.body.assignment_revision, owned(&b)), (Some(11), vec![]));
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn a_partition_returned_during_its_revocation_is_granted_again_after_the_stop() 
         vec![Effect::Stop(vec![(p(0), 5)]), Effect::Grant(vec![(p(0), 8)])]
     );
     let b = heartbeat(&mut m, 340);
-    assert_eq!((b.body.assignment_revision, owned(&b)), (Some(12), vec![0, 1]));
+    assert_eq!((b.body.assignment_revision, owned(&b)), (Some(12), vec![]));
 }
 
 #[test]

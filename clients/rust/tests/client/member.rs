@@ -130,12 +130,12 @@ async fn a_member_joins_confirms_a_revocation_commits_and_leaves() {
     eventually_async("heartbeats continue during the callback", async || {
         let log = log.lock().unwrap();
         let since = &log[position(&log, "revoking")..];
-        since.iter().any(|l| l.starts_with(r#"heartbeat 2 10 [{"partitions":[0,1]"#))
+        since.iter().any(|l| l.starts_with(r#"heartbeat 2 10 [{"partitions":[0]"#))
     })
     .await;
     assert_eq!(zero.check(), Ok(5), "the guard is valid until the callback returns");
     drop(revoking);
-    wait_for(&log, r#"heartbeat 2 11 [{"partitions":[1],"topic":"t"}]"#).await;
+    wait_for(&log, "heartbeat 2 11 []").await;
     assert!(zero.check().is_err());
     assert!(listed(&member, 0).is_none());
     {

@@ -21,7 +21,7 @@ async fn server(log: Log, answer: impl Fn(&Value) -> Reply + Send + Sync + 'stat
             log.lock().unwrap().push("left".into());
             return no_content();
         }
-        let owned = &body["owned"][0]["partitions"];
+        let owned = body["owned"][0].get("partitions").unwrap_or(&body["owned"]);
         if body["leaving_ms"].is_u64() {
             log.lock().unwrap().push(format!("leaving with {owned}"));
         }
@@ -64,10 +64,10 @@ async fn a_function_that_hangs_delays_no_other_partition() {
         .spawn()
         .await
         .unwrap();
-    wait_for(&log, "confirmed, owned [1,2]").await;
-    assert!(!log.lock().unwrap().contains(&"confirmed, owned [2]".to_string()));
+    wait_for(&log, "confirmed, owned [1]").await;
+    assert!(!log.lock().unwrap().contains(&"confirmed, owned []".to_string()));
     release.send_replace(());
-    wait_for(&log, "confirmed, owned [2]").await;
+    wait_for(&log, "confirmed, owned []").await;
     member.leave_within(PATIENCE).await.unwrap();
     let log = log.lock().unwrap();
     let leaving = log.iter().position(|l| l.starts_with("leaving")).expect("it says so");
@@ -102,7 +102,7 @@ async fn a_function_that_fails_three_times_gives_its_partition_up() {
         .spawn()
         .await
         .unwrap();
-    wait_for(&log, "gives up: failed 3 times: no disk; owned [1]").await;
+    wait_for(&log, "gives up: failed 3 times: no disk; owned []").await;
     sleep(Duration::from_millis(200)).await;
     let count = |what: &str| log.lock().unwrap().iter().filter(|l| *l == what).count();
     assert_eq!((count("called for t:0"), count("called for t:1")), (3, 1));

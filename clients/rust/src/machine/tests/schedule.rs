@@ -47,10 +47,10 @@ fn a_long_poll_names_partitions_only_during_a_revocation() {
     accept(&mut m, poll.ticket, ok(1, 11, &[(1, 6)], &[0]), 40);
     let while_stopping = heartbeat(&mut m, 140);
     assert!(while_stopping.body.wait_ms > 0);
-    assert_eq!(owned(&while_stopping), vec![0, 1]);
+    assert_eq!(owned(&while_stopping), vec![0]);
     m.callback_finished(Callback::Revoke, &[(p(0), 5)], 150 * MS);
     let confirm = heartbeat(&mut m, 150);
-    assert_eq!((confirm.body.wait_ms, owned(&confirm)), (0, vec![1]));
+    assert_eq!((confirm.body.wait_ms, owned(&confirm)), (0, vec![]));
     accept(&mut m, confirm.ticket, ok(2, 11, &[], &[]), 160);
     assert_eq!(heartbeat(&mut m, 160).body.owned, None);
 }
