@@ -175,13 +175,9 @@ fn next_step(
     } else {
         MemberState::Stable
     };
-    let epoch = match member.epoch {
-        _ if knows_all || state != MemberState::UnrevokedPartitions => group.target_epoch,
-        // A static member that has just returned. Its first response must not contain epoch 0.
-        0 => group.target_epoch,
-        epoch if !owed.is_empty() || draft.context.continues => epoch,
-        epoch if member.state == state => (epoch + 1).min(group.target_epoch),
-        epoch => epoch,
+    let epoch = match knows_all || state != MemberState::UnrevokedPartitions {
+        true => group.target_epoch,
+        false => revoking_epoch(group, member, !owed.is_empty() || draft.context.continues),
     };
     let revision = match revoked.is_empty() && granted.is_empty() {
         true => member.assignment_revision,
@@ -199,6 +195,18 @@ fn next_step(
         ..unchanged.clone()
     };
     (step != unchanged).then_some(step)
+}
+
+/// The epoch of a member that has revocations to confirm before it is at the target.
+fn revoking_epoch(group: &Group, member: &Member, is_same_revocation: bool) -> Epoch {
+    match member.epoch {
+        // A static member that has just returned. Its first response must not contain epoch 0.
+        0 => group.target_epoch,
+        epoch if member.state == MemberState::UnrevokedPartitions && !is_same_revocation => {
+            (epoch + 1).min(group.target_epoch)
+        }
+        epoch => epoch,
+    }
 }
 
 /// The assigned partitions that the member must not keep.

@@ -69,7 +69,7 @@ fn place_keys(group: &mut Group, change: &KeysChanged) -> Result<(), Violation> 
     }
     // The last target may be from before the group's first key.
     if let Some(topic) = group.topics.get(keys_topic()).filter(|_| !change.placed.is_empty()) {
-        group.target_topics.insert(keys_topic().clone(), topic.clone());
+        group.target_topics.insert(keys_topic().clone(), *topic);
     }
     Ok(())
 }

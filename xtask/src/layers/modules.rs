@@ -215,8 +215,8 @@ const CLUSTER_LAYERS: Layers = &[
 
 const CLIENT_LAYERS: Layers = &[
     &["clock", "credentials", "error", "flush_on_write", "fork", "panics", "partition", "random"],
-    &["backoff", "member_id", "readiness"],
-    &["cpu", "http", "join_options", "keys", "lease_thread", "log", "machine", "signals"],
+    &["backoff", "keys", "member_id", "readiness"],
+    &["cpu", "http", "join_options", "lease_thread", "log", "machine", "signals"],
     &["admin", "event", "meter", "upcoming"],
     &["offsets"],
     &["guard"],
