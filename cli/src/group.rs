@@ -304,7 +304,7 @@ fn history(api: &Api, group: &str, focus: &Focus, full: bool) -> Result<Exit, Fa
 
 /// With `key`, the line says what happened to that key, instead of listing all that moved.
 fn history_line(r: &HistoryRecord, key: Option<&str>) -> String {
-    let took = r.took_ms.map(|ms| format!(" after {}", duration(ms)));
+    let took = r.took_ms.filter(|_| r.kind != "keys").map(|ms| format!(" after {}", duration(ms)));
     let noun = partition_noun(r.moved.iter().map(|m| m.topic.as_str()));
     let keys = || r.moved.iter().filter_map(|m| m.key.as_deref());
     let names = keys().next().map(|_| format!(": {}", key_names(keys(), r.moved.len())));

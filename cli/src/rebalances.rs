@@ -158,7 +158,7 @@ fn add_cause(current: &mut Option<Rebalance>, r: &HistoryRecord) {
         ..Rebalance::default()
     });
     current.causes.push(cause(r));
-    current.is_of_keys &= r.kind == "keys";
+    current.is_of_keys &= r.kind.starts_with("keys");
 }
 
 /// The rebalances in these records, oldest first.

@@ -131,6 +131,7 @@ fn leaves_keys_unowned(g: &GroupView) -> bool {
         || g.paused_for_ms.is_some()
         || g.unplaced.is_some()
         || !g.unserved_pools.is_empty()
+        || !silent_members(g).is_empty()
 }
 
 /// Whether a group, or the part of it that is in focus, needs attention.

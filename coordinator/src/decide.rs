@@ -56,6 +56,7 @@ mod kafka_offsets;
 mod key_options;
 mod keys;
 mod late_keys;
+mod late_members;
 mod load;
 mod metadata;
 pub mod offload;
@@ -146,15 +147,16 @@ pub fn decide_request(
             Err(GroupError::UnknownGroup { group: group.clone() })
         }
         Command::Describe => describe_group(draft, group, None),
-        Command::History { .. } => locate_history(draft, group),
+        Command::History { since, .. } => locate_history(draft, group, *since),
     }
 }
 
-fn locate_history(draft: &Draft, group: &GroupId) -> Result<Response, GroupError> {
+fn locate_history(draft: &Draft, group: &GroupId, since: u64) -> Result<Response, GroupError> {
     let Group { history, revision, .. } = require_group(draft, group)?;
-    let summary =
-        history.keys.as_ref().and_then(|keys| keys.summary(draft.context.wall_us / 1_000));
-    let unwritten = summary.map(|record| Box::new(HistoryRecord { revision: *revision, ..record }));
+    // A reader that follows the history would get an announcement with every change.
+    let keys = history.keys.as_ref().filter(|_| since == 0);
+    let unwritten = keys.and_then(|keys| keys.announcement(draft.context.wall_us / 1_000));
+    let unwritten = unwritten.map(|r| Box::new(HistoryRecord { revision: *revision, ..r }));
     Ok(Response::HistoryAt { first: history.first, next: history.next, unwritten })
 }
 

@@ -131,8 +131,8 @@ impl CheckpointStore {
     }
 }
 
-/// Writes checkpoints of all groups until `stop`, one after another. Uses at most a tenth of the
-/// time, so large states are written less often.
+/// Writes checkpoints of all groups until `stop`, one after another. Uses at most a thirtieth of
+/// the time, so large states are written less often.
 pub async fn run(
     adapters: impl Fn() -> Option<Vec<(GroupNo, StateMachineAdapter)>>,
     every: Duration,
@@ -161,7 +161,7 @@ pub async fn run(
 }
 
 fn pause_after(took: Duration, every: Duration) -> Duration {
-    (took * 9).min(PAUSE_MAX).max(every)
+    (took * 29).min(PAUSE_MAX).max(every)
 }
 
 #[cfg(test)]
@@ -171,6 +171,6 @@ mod tests {
     #[test]
     fn checkpoints_resume_soon_after_a_long_wait_for_the_disk() {
         let pause = |ms| pause_after(Duration::from_millis(ms), Duration::from_secs(2)).as_secs();
-        assert_eq!([pause(10), pause(1_000), pause(86_400_000)], [2, 9, 60]);
+        assert_eq!([pause(10), pause(1_000), pause(86_400_000)], [2, 29, 60]);
     }
 }

@@ -4,7 +4,7 @@
 //! else moves, so the change costs the same in a group of any size. Removals can leave the members
 //! uneven, which a later review corrects with a rebalance.
 
-use super::target::update_target;
+use super::{late_members::silent_members, target::update_target};
 use crate::{
     draft::{Draft, Effect},
     records::KeysChanged,
@@ -95,6 +95,8 @@ struct Share<'a> {
     capacity: u64,
     /// The member may be given further partitions, if it has room.
     is_open: bool,
+    /// It has missed a heartbeat, so a new key might wait for the end of its session.
+    is_silent: bool,
 }
 
 impl Share<'_> {
@@ -126,6 +128,7 @@ impl<'a> Shares<'a> {
         };
         let doubts =
             draft.context.health.map(|_| draft.checkup().doubts(group)).unwrap_or_default();
+        let silent = silent_members(group, draft.context.timing);
         let share = |(id, member): (&'a MemberId, &'a Shared<Member>)| {
             let capacity = member.capacity.filter(|_| by_capacity).map_or(1, u64::from);
             let is_open = member.stays()
@@ -137,12 +140,12 @@ impl<'a> Shares<'a> {
                 && group.subscribes(member, keys_topic());
             let targeted = group.target.get(id).map_or(0, |target| target.len());
             let count = (targeted + member.upcoming.moves.len()) as u64;
-            (id, Share { member, count, capacity, is_open })
+            (id, Share { member, count, capacity, is_open, is_silent: silent.contains_key(id) })
         };
         Some(Self(group.members.iter().map(share).collect()))
     }
 
-    /// Counts the key for the member with the smallest share that can take it.
+    /// Counts the key for the member with the smallest share that can take it, a silent one last.
     fn add_key(&mut self, key: &Partition, pool: &PoolName) -> Option<&'a MemberId> {
         let can_take = |share: &Share| {
             let has_given_up =
@@ -150,7 +153,8 @@ impl<'a> Shares<'a> {
             share.can_grow() && share.member.profile.serves(pool) && !has_given_up
         };
         let candidates = self.0.iter_mut().filter(|(_, share)| can_take(share));
-        let (id, share) = candidates.min_by(|(_, a), (_, b)| a.compare(b))?;
+        let (id, share) =
+            candidates.min_by(|(_, a), (_, b)| a.is_silent.cmp(&b.is_silent).then(a.compare(b)))?;
         share.count += 1;
         Some(id)
     }
@@ -201,7 +205,8 @@ pub fn review(draft: &mut Draft) {
     let is_changing = group.epoch != group.target_epoch
         || group.has_planned_moves()
         || group.target_inputs.moves_left
-        || group.members.values().any(|member| member.epoch == STATIC_LEAVE_EPOCH);
+        || group.members.values().any(|member| member.epoch == STATIC_LEAVE_EPOCH)
+        || !silent_members(group, draft.context.timing).is_empty();
     if is_changing {
         return draft.effects.push(Effect::Arm(Timer::ReviewKeys, REVIEW_KEYS_MS));
     }

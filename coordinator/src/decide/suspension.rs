@@ -5,33 +5,40 @@ use crate::{
     draft::{Draft, Effect},
     records::Record,
     timer::Timer,
-    types::{history_kind::HistoryKind, ids::*, keys::*},
+    types::{history::HistoryRecord, history_kind::HistoryKind, ids::*, keys::*},
 };
 
+#[derive(Clone, Copy)]
+enum Actor {
+    Baton,
+    Client,
+}
+
 pub fn suspend(draft: &mut Draft, numbers: Vec<i32>, suspension: Suspension) {
-    let mut who = suspension.by.as_deref().unwrap_or("a client");
+    let (mut actor, mut who) = (Actor::Client, suspension.by.as_deref().unwrap_or("a client"));
     if let Some(until_ms) = suspension.until_ms {
-        who = "Baton";
+        (actor, who) = (Actor::Baton, "Baton");
         let timer = Timer::EndSuspensions { until_ms };
         draft.effects.push(Effect::Arm(timer, until_ms - suspension.at_ms));
     }
     let words = (format!("{who} suspended"), suspension.reason.clone());
-    record(draft, numbers, Some(suspension), words);
+    record(draft, actor, numbers, Some(suspension), words);
 }
 
 pub fn resume(draft: &mut Draft, numbers: Vec<i32>, who: &str) {
-    record(draft, numbers, None, (format!("{who} resumed"), String::new()));
+    record(draft, Actor::Client, numbers, None, (format!("{who} resumed"), String::new()));
 }
 
 /// Ends the automatic suspensions for which `is_over` is true.
 pub fn end_automatic(draft: &mut Draft, reason: &str, is_over: impl Fn(&Suspension) -> bool) {
     let all = draft.group().into_iter().flat_map(|g| g.suspensions());
     let numbers = all.filter(|(_, s)| s.until_ms.is_some() && is_over(s)).map(|(n, _)| n).collect();
-    record(draft, numbers, None, ("Baton resumed".into(), reason.into()));
+    record(draft, Actor::Baton, numbers, None, ("Baton resumed".into(), reason.into()));
 }
 
 fn record(
     draft: &mut Draft,
+    actor: Actor,
     numbers: Vec<i32>,
     suspension: Option<Suspension>,
     (action, reason): (String, String),
@@ -43,7 +50,18 @@ fn record(
     let names = group.key_names(partitions.iter().take(NAMED_KEYS_MAX)).into_values();
     let kind =
         if suspension.is_some() { HistoryKind::KeysSuspended } else { HistoryKind::KeysResumed };
+    let (before, count) = (draft.key_history(), numbers.len() as u64);
     draft.add_record(Record::Suspended { numbers, suspension: suspension.map(Into::into) });
-    draft.bump_epoch(kind, cause, None);
-    draft.name_keys(names);
+    draft.raise_epoch();
+    match actor {
+        Actor::Baton => {
+            draft.add_history(kind, cause, None);
+            draft.name_keys(names);
+        }
+        Actor::Client => {
+            let record =
+                HistoryRecord { keys: names.collect(), ..draft.history_record(kind, cause) };
+            draft.add_suspension_history(before, record, count);
+        }
+    }
 }

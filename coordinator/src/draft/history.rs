@@ -78,6 +78,22 @@ impl Draft<'_> {
         }
     }
 
+    /// Records that a client has suspended or resumed `count` keys. `before` is as for a key change.
+    pub fn add_suspension_history(
+        &mut self,
+        before: Option<KeyHistory>,
+        record: HistoryRecord,
+        count: u64,
+    ) {
+        let Some(mut history) = before else { return self.write(record) };
+        if history.admit_suspension(self.context.time_ms) {
+            self.store_key_history(history);
+            return self.write(record);
+        }
+        let counts = KeyCounts { changed: count, ..KeyCounts::default() };
+        self.add_key_history(Some(history), record, counts);
+    }
+
     /// Writes the summary of the omitted key changes, if it is due.
     pub fn summarize_keys(&mut self) {
         let Some(mut history) = self.group().and_then(stored_key_history).cloned() else { return };

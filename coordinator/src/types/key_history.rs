@@ -13,9 +13,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 pub const DAILY_MAX: usize = 300;
+/// This many suspensions and resumptions a day count as operators' actions, which are always listed.
+/// Further ones come from a program, and count as key changes.
+pub const DAILY_SUSPENSIONS_MAX: usize = 50;
 /// The least time between two summaries.
 pub const SUMMARY_MS: u64 = 300_000;
 const HOUR_MS: u64 = 3_600_000;
+const TOO_OFTEN: &str = "keys change too often to list every move";
 /// How many keys a summary names.
 const NAMED_MAX: usize = 3;
 /// If each key change is a rebalance, the group may never come to rest. After this many epochs,
@@ -25,13 +29,30 @@ const CAUSE_EPOCHS: Epoch = 20;
 /// The leader decides all of this, and replay only stores it. Times are the shard's.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct KeyHistory {
-    /// The number of listed records in each recent hour.
-    listed: BTreeMap<u64, usize>,
+    listed: DailyCount,
+    suspensions: DailyCount,
     /// None if only key changes move partitions.
     other_cause: Option<OtherCause>,
     /// What the next summary covers.
     omitted: Option<Omitted>,
     next_summary_ms: u64,
+}
+
+/// A count for each recent hour.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct DailyCount(BTreeMap<u64, usize>);
+
+impl DailyCount {
+    /// Adds `count`, unless the last 24 hours would then have more than `max`.
+    fn try_add(&mut self, count: usize, max: usize, time_ms: u64) -> bool {
+        let hour = time_ms / HOUR_MS;
+        self.0.retain(|earlier, _| earlier + 24 >= hour);
+        let fits = self.0.values().sum::<usize>() + count <= max;
+        if fits {
+            *self.0.entry(hour).or_default() += count;
+        }
+        fits
+    }
 }
 
 /// The last event other than a key change, such as a crash. Its moves are always listed.
@@ -99,13 +120,14 @@ impl KeyHistory {
                 || pending.is_some_and(|x| x.is_outdated))
     }
 
+    /// Counts a client's suspension or resumption, if it can still be an operator's action.
+    pub fn admit_suspension(&mut self, time_ms: u64) -> bool {
+        self.suspensions.try_add(1, DAILY_SUSPENSIONS_MAX, time_ms)
+    }
+
     /// Counts these records if there is room for them. Otherwise the next summary covers them.
     pub fn admit(&mut self, records: &[HistoryRecord], counts: KeyCounts, time_ms: u64) -> bool {
-        let hour = time_ms / HOUR_MS;
-        self.listed.retain(|earlier, _| earlier + 24 >= hour);
-        let listed: usize = self.listed.values().sum();
-        if self.omitted.is_none() && listed + records.len() <= DAILY_MAX {
-            *self.listed.entry(hour).or_default() += records.len();
+        if self.omitted.is_none() && self.listed.try_add(records.len(), DAILY_MAX, time_ms) {
             return true;
         }
         let Omitted { counts: total, names } = self.omitted.get_or_insert_default();
@@ -130,10 +152,10 @@ impl KeyHistory {
     pub fn summary(&self, at_ms: u64) -> Option<HistoryRecord> {
         let Omitted { counts, names } = self.omitted.as_ref()?;
         let KeyCounts { added, removed, changed, forgotten } = counts;
-        let mut cause = format!(
-            "keys change too often to list every move: {added} added, {removed} removed, {changed} \
-             changed"
-        );
+        let mut cause = TOO_OFTEN.to_string();
+        if added + removed + changed > 0 {
+            cause += &format!(": {added} added, {removed} removed, {changed} changed");
+        }
         if *forgotten > 0 {
             cause += &format!(", {forgotten} removed keys forgotten");
         }
@@ -141,10 +163,21 @@ impl KeyHistory {
             let names = Vec::from_iter(names.iter().map(KeyName::as_str));
             cause += &format!(", including {}", names.join(", "));
         }
-        Some(HistoryRecord { at_ms, kind: HistoryKind::KeysSummary, cause, ..Default::default() })
+        Some(summary_record(cause, at_ms))
+    }
+
+    /// Tells a reader that the last record is not the last change. It has no counts, because the
+    /// reader would get them again with the summary.
+    pub fn announcement(&self, at_ms: u64) -> Option<HistoryRecord> {
+        let cause = format!("{TOO_OFTEN}: the next summary counts the latest changes");
+        self.omitted.as_ref().map(|_| summary_record(cause, at_ms))
     }
 
     pub fn note_summary(&mut self, time_ms: u64) {
         (self.omitted, self.next_summary_ms) = (None, time_ms + SUMMARY_MS);
     }
+}
+
+fn summary_record(cause: String, at_ms: u64) -> HistoryRecord {
+    HistoryRecord { at_ms, kind: HistoryKind::KeysSummary, cause, ..Default::default() }
 }

@@ -7,7 +7,7 @@ use crate::{
 };
 use baton_coordinator::types::{
     history_kind::HistoryKind,
-    key_history::{DAILY_MAX, SUMMARY_MS},
+    key_history::{DAILY_MAX, DAILY_SUSPENSIONS_MAX, SUMMARY_MS},
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -33,6 +33,10 @@ impl Day {
         let (old, new) = (format!("k{}", self.changes), format!("k{}", self.changes + 6));
         send(&mut self.h, change(&[&new], &[&old])).unwrap();
         self.changes += 1;
+        self.reconcile();
+    }
+
+    fn reconcile(&mut self) {
         for _ in 0..3 {
             self.h.advance(200);
             self.members.iter_mut().for_each(|member| drop(self.h.renew(member)));
@@ -120,9 +124,32 @@ fn a_new_leader_continues_the_count_and_a_read_shows_what_is_not_summarized_yet(
     let read = day.h.request(Command::History { since: 0, key: None, until: None });
     let Ok(Response::HistoryAt { unwritten: Some(summary), .. }) = read else { panic!("{read:?}") };
     assert!(summary.is_incomplete() && summary.revision == day.h.group().revision);
+    assert!(!summary.cause.contains("added"), "the summary repeats the counts");
+    let read = day.h.request(Command::History { since: summary.revision, key: None, until: None });
+    assert!(matches!(read, Ok(Response::HistoryAt { unwritten: None, .. })), "{read:?}");
 
     let from = day.h.log.len();
     day.run(SUMMARY_MS + STEP_MS);
     let kinds: Vec<_> = day.records(from).iter().map(|r| r.kind.clone()).collect();
     assert!(!kinds.is_empty() && kinds.iter().all(|kind| *kind == HistoryKind::KeysSummary));
+}
+
+#[test]
+fn suspensions_are_listed_until_they_are_too_frequent_for_an_operator() {
+    let mut day = Day::begin(|_| {});
+    day.run(3 * HOUR_MS);
+    let (from, key) = (day.h.log.len(), KeyName::from(format!("k{}", day.changes).as_str()));
+    for _ in 0..300 {
+        let suspend = KeysChange { suspend: [key.clone()].into(), ..KeysChange::default() };
+        let resume = KeysChange { resume: [key.clone()].into(), ..KeysChange::default() };
+        for change in [suspend, resume] {
+            send(&mut day.h, change).unwrap();
+            day.reconcile();
+        }
+    }
+    let records = day.records(from);
+    let is_action = |kind| matches!(kind, &HistoryKind::KeysSuspended | &HistoryKind::KeysResumed);
+    assert_eq!(records.iter().filter(|r| is_action(&r.kind)).count(), DAILY_SUSPENSIONS_MAX);
+    assert!(records.len() < 5 * DAILY_SUSPENSIONS_MAX, "{}", records.len());
+    assert!(day.h.history.values().any(|r| r.kind == HistoryKind::Joined));
 }

@@ -109,6 +109,28 @@ fn a_review_corrects_more_than_five_percent_and_leaves_less_alone() {
 }
 
 #[test]
+fn a_silent_member_gets_no_key_from_a_placement_or_a_review() {
+    let mut h = ShardHarness::new(&[]);
+    h.set_config(Setting::SessionTimeout, Some(120_000));
+    let (mut h, [silent, mut b, mut c]) = start(h, 30);
+    let (epoch, interval_ms) = (h.group().epoch, h.group().heartbeat_interval_ms());
+    let mut pass = |h: &mut ShardHarness, ms: u64| {
+        for _ in 0..ms / 1_000 {
+            h.advance(1_000);
+            _ = (h.renew(&mut b), h.renew(&mut c));
+        }
+    };
+    pass(&mut h, 3 * interval_ms);
+    add(&mut h, "new", 10);
+    pass(&mut h, 2 * REVIEW_KEYS_MS);
+    assert_eq!((h.group().target[&silent.id].len(), h.group().epoch), (10, epoch));
+
+    let mut members = [silent, b, c];
+    pass_review(&mut h, &mut members);
+    assert!(members[0].owned.len() >= 13);
+}
+
+#[test]
 fn a_new_leader_grants_and_reviews_what_its_predecessor_has_placed() {
     let (mut h, mut members) = plain(30);
     remove_from(&mut h, &members[0], 7);

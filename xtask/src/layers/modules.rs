@@ -107,6 +107,7 @@ pub const DECIDE_LAYERS: Layers = &[
         "suspension",
         "joins",
         "late_keys",
+        "late_members",
         "load",
         "regexes",
         "sessions",

@@ -4,12 +4,13 @@ use super::{
     health::{group_stalls, health_view},
     overview::{OverviewTimes, blocked_partitions, group_overview},
     shown::Shown,
-    silence::{Silence, group_silence, partitions_in_use, silent_members},
+    silence::{Silence, group_silence, partitions_in_use},
 };
 use crate::{
     assign::tasks::ASSIGNOR,
     command::*,
     consumer_protocol::ConsumerProtocolAssignment,
+    decide::late_members::silent_members,
     decide::topics::{classic_subscriptions, topic_metadata},
     health::{Checkup, age_ms},
     timer::{Timer, Timing},
