@@ -167,7 +167,7 @@ class Group:
     def _call(self, method: str, path: str, body: object) -> dict[str, Any]:
         path = f"/v1/groups/{GROUP}{path}"
         port = self.cluster.ports[0]
-        return finish(self.cluster.retry_request(port, lambda c: c.call(method, path, body)))
+        return dict(finish(self.cluster.retry_request(port, lambda c: c.call(method, path, body))))
 
     def _create(self) -> None:
         self._call("PATCH", "/keys", {"add": [{"key": "first"}]})
