@@ -161,7 +161,9 @@ let streamRun = 0;
 
 async function loadDetail(group: string, meter?: Meter): Promise<void> {
   const run = streamRun;
-  const before = detail.value?.run === run ? detail.value : null;
+  // Key changes that wait for a summary have no record, and only a whole history announces them.
+  const summarizes = detail.value?.records.some((record) => record.kind === 'keys_summary');
+  const before = detail.value?.run === run && !summarizes ? detail.value : null;
   const [view, history, config] = await Promise.all([
     get<GroupView>(groupPath(group), meter),
     get<HistoryResponse>(groupPath(group, `/history?since=${before?.next ?? 0}`), meter),

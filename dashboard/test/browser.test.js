@@ -296,8 +296,11 @@ test('a large group is reloaded less often, and the page says so', async () => {
   page.on('request', (r) => r.url().endsWith('/v1/groups/wide') && reads.push(performance.now()));
   await page.goto(`${url}/#/groups/wide`);
   await page.getByText(/so it reloads only every [\d.]+ s/).waitFor(WAIT);
-  await until(() => reads.length > 1);
-  assert.ok(reads[1] - reads[0] > 4_000, `reloaded after ${reads[1] - reads[0]} ms`);
+  // A busy node may have refused earlier reads, which the page repeats without the pause.
+  const next = reads.length;
+  await until(() => reads.length > next);
+  const pauseMs = reads[next] - reads[next - 1];
+  assert.ok(pauseMs > 4_000, `reloaded after ${pauseMs} ms`);
   ann.stop();
   await page.close();
 });

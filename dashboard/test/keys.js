@@ -87,6 +87,26 @@ async function suspendMany(browser, url) {
   await page.close();
 }
 
+async function changeKeysOften(browser, url) {
+  const call = (method, rest, body) => request(url, method, `/v1/groups/busy${rest}`, body);
+  await call('PUT', '/keys', { keys: ['first'] });
+  const ann = new Member(url, 'busy', 'ann', [], { joinsWith: { keys: true } });
+  void ann.run(200);
+  for (let n = 0; n < 310; n++)
+    await call('PATCH', '/keys', { add: [{ key: 'first', value: `${n}` }] });
+  await until(async () => (await call('GET', '/history')).records.some((r) => r.incomplete));
+  const page = await openPage(browser, `${url}/#/groups/busy`);
+  await page.getByRole('row', { name: /^first .*ann/ }).waitFor(WAIT);
+  const ownersRead = page.waitForResponse(
+    async (r) => r.url().endsWith('/assignment') && (await r.text()).includes('second'),
+    WAIT,
+  );
+  await call('PATCH', '/keys', { add: ['second'] });
+  await ownersRead;
+  ann.stop();
+  await page.close();
+}
+
 async function useTeamTokens(browser, t) {
   const cluster = await startCluster('--secure', '--nodes', '1');
   t.after(cluster.stop);
@@ -167,5 +187,7 @@ export function testKeys(setup) {
   test('a key shows its value, and that its pool has no workers', () =>
     showValueAndPool(...setup()));
   test('the table knows more suspensions than the group lists', () => suspendMany(...setup()));
+  test('the page follows owners that the history only summarizes', () =>
+    changeKeysOften(...setup()));
   test('a team’s token is offered only what it may do', (t) => useTeamTokens(setup()[0], t));
 }
