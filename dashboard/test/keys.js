@@ -101,7 +101,7 @@ async function changeKeysOften(browser, url) {
     async (r) => r.url().endsWith('/assignment') && (await r.text()).includes('second'),
     WAIT,
   );
-  await call('PATCH', '/keys', { add: ['second'] });
+  await call('PATCH', '/keys', { add: [{ key: 'second' }] });
   await ownersRead;
   ann.stop();
   await page.close();
